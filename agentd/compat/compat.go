@@ -1,7 +1,7 @@
 // Package compat has what the agent needs only because of released programs. Each piece names the releases that it
 // serves, and can go when they do. The package knows neither orders nor how a session host is reached.
 //
-// A new feature adds nothing here. It is named in wire.AgentFeatures or wire.PlaneFeatures, and package tooold reports a
+// A new feature adds nothing here. It raises wire.CurrentLevel, and package tooold reports a
 // program that lacks it.
 package compat
 
@@ -28,23 +28,3 @@ func ContinueThenKill(job StoppingSession, deadline time.Time) {
 		}
 	}
 }
-
-// HoldReasonIgnoredCache remembers that the plane ignores wire.OrderClaim.HoldReason. A machine that cannot start orders
-// must not ask such a plane, which would hand it one. The zero value assumes a plane that listens.
-//
-// It serves the planed of 1edeeb83.
-type HoldReasonIgnoredCache struct{ expiresAt time.Time }
-
-// holdsIgnoredLifetime is how long a plane is taken not to have been updated.
-const holdsIgnoredLifetime = time.Hour
-
-// RecordBatchSupport notes wire.OrderOffer.SupportsBatches of the plane's latest answer.
-func (p *HoldReasonIgnoredCache) RecordBatchSupport(batches bool) {
-	p.expiresAt = time.Time{}
-	if !batches {
-		p.expiresAt = time.Now().Add(holdsIgnoredLifetime)
-	}
-}
-
-// IsLikelyIgnored reports whether the plane probably still ignores the field.
-func (p *HoldReasonIgnoredCache) IsLikelyIgnored() bool { return time.Now().Before(p.expiresAt) }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/agentd/compat"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -127,21 +126,20 @@ type Runner struct {
 	checkedInSinceFailure atomic.Bool   // the plane has accepted a check-in since the last failed request began
 	ordersMayBeWaiting    atomic.Bool   // the plane may have an order for this machine
 
-	mu                     sync.Mutex
-	nextPollAt             time.Time                    // when to ask for orders even if the plane has announced none; zero means now
-	starting               map[JournalKey]startingOrder // claimed orders that are not in the journal yet
-	notStartedReports      []notStartedReport           // reports about orders that did not start
-	leaseRenewAt           map[JournalKey]time.Time     // when to renew the claims of running orders
-	progress               map[JournalKey]progress      // what the reports about running orders say
-	downloadReportedAt     time.Time                    // see recordDownloadProgress
-	pendingStops           map[JournalKey]pendingStop   // verified stops that are not carried out yet
-	stopReceipts           []wire.StopReceipt           // for the next claim
-	lastSentHoldReason     string                       // wire.OrderClaim.HoldReason of the last claim
-	lastSentTimeShift      time.Duration                // likewise for TimeOfDayShiftS
-	planeIgnoresHoldReason compat.HoldReasonIgnoredCache
-	checkInTimer           *time.Timer // calls RequestCheckIn; nil until the plane has asked for that
-	iterations             loopIterations
-	lastErrByMessage       map[string]string // for each log message, the error that was logged last
+	mu                 sync.Mutex
+	nextPollAt         time.Time                    // when to ask for orders even if the plane has announced none; zero means now
+	starting           map[JournalKey]startingOrder // claimed orders that are not in the journal yet
+	notStartedReports  []notStartedReport           // reports about orders that did not start
+	leaseRenewAt       map[JournalKey]time.Time     // when to renew the claims of running orders
+	progress           map[JournalKey]progress      // what the reports about running orders say
+	downloadReportedAt time.Time                    // see recordDownloadProgress
+	pendingStops       map[JournalKey]pendingStop   // verified stops that are not carried out yet
+	stopReceipts       []wire.StopReceipt           // for the next claim
+	lastSentHoldReason string                       // wire.OrderClaim.HoldReason of the last claim
+	lastSentTimeShift  time.Duration                // likewise for TimeOfDayShiftS
+	checkInTimer       *time.Timer                  // calls RequestCheckIn; nil until the plane has asked for that
+	iterations         loopIterations
+	lastErrByMessage   map[string]string // for each log message, the error that was logged last
 }
 
 // startingOrder is an order that is being started.

@@ -102,7 +102,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 		return fanout.Outcome{}, err
 	}
 
-	if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestProbe); err != nil {
+	if err := planeops.RequireSupportedAgent(ctx, plane, one.ID); err != nil {
 		return fanout.Outcome{}, err
 	}
 

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"cmp"
-	"context"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -47,30 +46,13 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	return order, cmp.Or(agentmaint.RequireMaintenanceOrders(agent), p.checkNowFlagSupported(agent))
 }
 
-// checkNowFlagSupported returns an error if the user passed --now, and the plane or the agent cannot do that through an
-// order. The plane comes first, because an old one does not pass on the agent's feature.
+// checkNowFlagSupported returns an error if the user passed --now, and the agent cannot do that through an order.
 func (p *updatePlan) checkNowFlagSupported(agent wire.MachineAgent) error {
-	switch {
-	case p.planeNowFlagErr != nil:
-		return p.planeNowFlagErr
-	case p.opts.ignoreSessions && !slices.Contains(agent.FeatureAnswers, wire.FeatureUpdateNow):
+	if p.opts.ignoreSessions && !slices.Contains(agent.FeatureAnswers, wire.FeatureUpdateNow) {
 		return tooold.Agent("", "for --now without SSH").
 			WithHint("run the update without --now; it starts once the machine's sessions have exited")
 	}
 	return nil
-}
-
-func (p *updatePlan) checkPlaneSupportsNowFlag(ctx context.Context) error {
-	_, client, err := p.env.Call.Factory.ConnectPlane()
-	if err != nil {
-		return err
-	}
-
-	version, err := client.Version(ctx)
-	if err == nil && !slices.Contains(version.Features, wire.FeatureUpdateNow) {
-		return tooold.Plane("for --now without SSH")
-	}
-	return err
 }
 
 func reportsPlugins(agent wire.MachineAgent) bool {

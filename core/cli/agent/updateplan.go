@@ -40,8 +40,6 @@ type updatePlan struct {
 	agentByMachineID  map[string]wire.MachineAgent // by machine ID
 	composer          *addplugins.Composer
 	archivePathByHash map[string]string // the archives that were saved for orders, by content hash
-
-	planeNowFlagErr error // why the plane cannot take an order with --now
 }
 
 // Plan loads the available artifacts, and stores what the plane knows about each agent. It does not connect to any
@@ -58,9 +56,6 @@ func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAge
 		}
 	}
 
-	if p.opts.ignoreSessions {
-		p.planeNowFlagErr = p.checkPlaneSupportsNowFlag(ctx) // machines that SSH reaches do not need the feature
-	}
 	return nil
 }
 

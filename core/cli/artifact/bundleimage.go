@@ -46,12 +46,8 @@ func addImageSecretsAndRecord(ctx context.Context, c *factory.Call, p *localstat
 	}
 
 	key := join.NewImageKey()
-	switch {
-	case waiting.AcceptsJoinTokens:
+	if waiting.AcceptsJoinTokens {
 		b.GateTokenFile, err = registerImageJoinToken(ctx, client, name, key)
-	case waiting.IsGated:
-		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
-		b.GateTokenFile, err = fetchGateTokenFile(ctx, keyring.TouchAdmitter{Client: client, Call: c.Call, Plane: p})
 	}
 	if err != nil {
 		return fmt.Errorf("cannot get a token for the image: %w", err)

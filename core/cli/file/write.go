@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
@@ -88,9 +87,5 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 	}
 
 	info, err := agent.WriteFile(ctx, path, put, c.InterruptibleStdin())
-	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
-		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.MachineCall.DisplayName()))
-	}
-
 	return c.PrintResult(agent.MachineCall.WithIDAndName(info), err, nil)
 }

@@ -8,7 +8,6 @@ import (
 
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/releasecmd"
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -153,9 +152,6 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 			wire.CodeRequest{Code: code.LookupPart, MachineName: n.name, Labels: n.labels, SealedSignerKey: shared.sealedLoginKey})
 		return did.Machine, err
 	})
-	if compat.IsUnknownFieldError(err, "sealed_signer") {
-		return longCodeUnsupported(code)
-	}
 	if err == nil {
 		err = p.TeamChangeQueue().QueueInitialLabels(did.Machine, n.labels)
 		if err == nil && n.name != "" && checkNewMachineID(p, did.Machine) == nil {

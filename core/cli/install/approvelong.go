@@ -44,7 +44,7 @@ func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment)
 }
 
 func longCodeUnsupported(code join.Code) error {
-	return fault.New(fault.Refused, tooold.CodePlane, "the plane did not forward the data needed for a long code; it or one of its replicas may be too old").
+	return fault.New(fault.Refused, tooold.CodePlane, "the plane did not forward the data needed for a long code").
 		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.FormatEnrollCode(code.LookupPart))
 }
 

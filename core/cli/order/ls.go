@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
@@ -15,7 +14,6 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
@@ -137,16 +135,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 	}
 
-	if opts.unresolved {
-		version, err := finder.Client.Version(ctx)
-		if err != nil {
-			return err
-		}
-		if !slices.Contains(version.Features, wire.FeatureDismissals) {
-			return tooold.Plane("for --unresolved")
-		}
-		filter.OnlyUnresolved = true
-	}
+	filter.OnlyUnresolved = opts.unresolved
 
 	list := orderQuery{finder: finder, filter: filter, limit: opts.effectiveLimit(c.Call), keepsTeamRecordCache: opts.watch || opts.batchSet}
 	if opts.machineSet || opts.batchSet {

@@ -98,18 +98,7 @@ func unlockPerson(ctx context.Context, client *planeclient.Client, name string, 
 	if since.IsZero() {
 		return client.UnlockPerson(ctx, name)
 	}
-	change, err := client.UnlockAndRemoveNewKeys(ctx, name, since, keep)
-	if f := fault.Of(err); f != nil && f.ExitStatus == fault.NotFound && personExists(ctx, client, name) {
-		return change, fault.New(fault.Refused, wire.CodeConflict, "this plane is too old for --since; nothing was changed").
-			WithHint("remove the keys with fleet person key rm %s FINGERPRINT, and then run fleet person unlock %s", name, name)
-	}
-	return change, err
-}
-
-// personExists reports whether the plane has a user with this name.
-func personExists(ctx context.Context, p *planeclient.Client, name string) bool {
-	_, err := p.Person(ctx, name)
-	return err == nil
+	return client.UnlockAndRemoveNewKeys(ctx, name, since, keep)
 }
 
 // suspiciousKeyWindow is the length of the period before an account was locked in which new keys count as suspicious. fleet

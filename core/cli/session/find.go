@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/sessionid"
 	"fleet.example/fleet/core/remote/reach"
@@ -94,9 +93,6 @@ func fetchMatchingSessions(ctx context.Context, agent *reach.Agent, word string)
 	list, err := agent.Sessions(ctx)
 	if err != nil {
 		return nil, err
-	}
-	if !list.HasNameSupport && !sessionid.IsPrefix(word) {
-		return nil, tooold.Agent(agent.MachineCall.DisplayName(), "to look up sessions by anything other than their full ID")
 	}
 	return matchingSessions(list.Sessions, word), nil
 }

@@ -10,9 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/phrase"
@@ -86,9 +84,6 @@ func (s reverseSpec) dialLocalTarget(ctx context.Context) (conn net.Conn, err er
 // context ends. It calls end() if the listener fails permanently.
 func (f *forwarder) startReverse(ctx context.Context, s reverseSpec, machine string, end context.CancelCauseFunc) error {
 	l, err := f.client.Listen(ctx, s.remoteListenAddr)
-	if errors.Is(err, agentclient.ErrReverseUnsupported) {
-		return tooold.Agent(f.machineName, "for a reverse forward")
-	}
 	if err != nil {
 		return err
 	}

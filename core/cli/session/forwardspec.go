@@ -19,12 +19,6 @@ type forwardSpec struct {
 	remoteTarget  string // a port or socket on the machine, HOST:PORT, or agentTarget
 }
 
-// isToOtherHost reports whether the target is HOST:PORT, which an older agent refuses.
-func (s forwardSpec) isToOtherHost() bool {
-	_, _, ok := wire.SplitForwardTarget(s.remoteTarget)
-	return ok
-}
-
 func parseForward(word string) (forwardSpec, error) {
 	bad := func(why string) (forwardSpec, error) {
 		return forwardSpec{}, fault.Usagef("cannot forward %q: %s", printable.Line(word), why).
@@ -85,7 +79,7 @@ func parseForward(word string) (forwardSpec, error) {
 
 	host, port, hasHost := wire.SplitForwardTarget(rest)
 	switch {
-	case hasHost && isLocalHost(host): // older agents and workspace tokens accept a bare port
+	case hasHost && isLocalHost(host): // workspace tokens accept only a bare port
 		rest = port
 	case !hasHost && !isTarget(rest):
 		return bad(explainInvalidTarget(rest))

@@ -166,7 +166,7 @@ func runLogsViaPlane(ctx context.Context, c *factory.Call, opts logsOptions) err
 }
 
 func requestLogUpload(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
-	if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+	if err := planeops.RequireSupportedAgent(ctx, plane, one.ID); err != nil {
 		return fanout.Outcome{}, err
 	}
 
@@ -240,7 +240,7 @@ func printUploadedLog(ctx context.Context, one *fanout.MachineCall, plane *plane
 
 	log, err := plane.LastUploadedLog(ctx, one.ID)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
-		if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+		if err := planeops.RequireSupportedAgent(ctx, plane, one.ID); err != nil {
 			return fanout.Outcome{}, err
 		}
 		if m.Requests.Logs != nil {

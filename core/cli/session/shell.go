@@ -144,9 +144,5 @@ func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment)
 	one.Notef("fleet: warning: an order needs exclusive use of %s; your work may interfere with it, and the machine may reboot", one.DisplayName())
 	request.BesideExclusiveOrder = true
 	_, exit, err = s.agent.RunSession(ctx, request, local)
-	if fault.CodeOf(err) == wire.CodeOrderAlone {
-		err = fault.Of(err).WithHint("this agent is too old to open a shell while an --alone order is running; fleet run --repair still works")
-	}
-
 	return exit, err
 }

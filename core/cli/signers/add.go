@@ -9,11 +9,9 @@ import (
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/command/keylimitflags"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/invocation/factory"
@@ -98,61 +96,24 @@ type signersAddition struct {
 	changeTimestampFlag string
 }
 
+// requireLimitsArg changes nothing, but is a usage error for the agents that would ignore some of a key's limits.
+const requireLimitsArg = "--allow-files=false"
+
 // agentdArgsAndInput returns the arguments and the input of agentd.
 func (a signersAddition) agentdArgsAndInput() (args []string, input []byte) {
-	if a.allKeysOrdersOnly() {
-		return []string{"signers", "add", "--orders-only"}, signerfile.FormatWithoutLimits(a.keys)
+	switch len(a.keys) {
+	case len(signerfile.OfKind(a.keys, wire.SignerFull)):
+		return []string{"signers", "add"}, signerfile.Format(a.keys)
+	case len(signerfile.OfKind(a.keys, wire.SignerOrdersOnly)):
+		return []string{"signers", "add", "--orders-only", requireLimitsArg}, signerfile.FormatWithoutLimits(a.keys)
 	}
-	args = []string{"signers", "add"}
-	if a.allowsFilesOrReleases() {
-		args = append(args, compat.RequireReleasesArg)
-	}
-	return args, signerfile.Format(a.keys)
-}
-
-// allowsFilesOrReleases reports whether a key may bring files or publish a release.
-func (a signersAddition) allowsFilesOrReleases() bool {
-	return slices.ContainsFunc(a.keys, func(s wire.Signer) bool {
-		return s.Limits != nil && (s.Limits.AllowFiles || len(s.Limits.PublishableReleases) > 0)
-	})
-}
-
-func (a signersAddition) allKeysOrdersOnly() bool {
-	return len(signerfile.OfKind(a.keys, wire.SignerOrdersOnly)) == len(a.keys)
-}
-
-// needsLimitSupport reports whether only an agent that knows limits can read the input.
-func (a signersAddition) needsLimitSupport() bool {
-	return !a.allKeysOrdersOnly() && len(signerfile.OfKind(a.keys, wire.SignerFull)) < len(a.keys)
+	return []string{"signers", "add", requireLimitsArg}, signerfile.Format(a.keys)
 }
 
 func (a signersAddition) addOverSSH(ctx context.Context, link localstate.Link) error {
 	args, input := a.agentdArgsAndInput()
-	if a.needsLimitSupport() {
-		args = append(args, compat.RequireLimitsArg)
-	}
-
 	_, err := a.installer.RunAgentd(ctx, link, input, args...)
-	if a.allowsFilesOrReleases() && fault.CodeOf(err) == tooold.CodeAgent {
-		return agentmaint.AgentTooOld(link, "for --allow-files and --allow-release")
-	}
-	if a.needsLimitSupport() && fault.CodeOf(err) == tooold.CodeAgent {
-		return agentmaint.AgentTooOld(link, "for limited keys")
-	}
-	if err != nil || !a.allKeysOrdersOnly() {
-		return err
-	}
-
-	have, err := signersOverSSH(ctx, a.installer, link)
-	if err != nil {
-		return err
-	}
-
-	if key := compat.FirstNotOrdersOnly(a.keys, have); key != "" {
-		return agentmaint.AgentTooOld(link, "to restrict a key, so "+key+" still has full access")
-	}
-
-	return nil
+	return err
 }
 
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {

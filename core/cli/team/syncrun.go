@@ -14,7 +14,6 @@ import (
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -350,25 +349,14 @@ func unreachableUnlessListRefused(err error) error {
 
 func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	known, err := s.queryListDigest(ctx, link)
-	if fault.CodeOf(err) == tooold.CodeAgent {
-		if _, err := s.syncOlderAgentOverSSH(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
-			return fanout.Outcome{}, err
-		}
-		return fanout.Outcome{}, agentmaint.AgentTooOld(link,
-			"for a team with this many member lists; fleet only added the members with full access and removed the former keys")
-	}
-	if err != nil {
-		return fanout.Outcome{}, err
-	}
-
 	var out []byte
 	for _, text := range s.UpdateMessages(known) {
-		if out, err = s.installer.RunAgentd(ctx, link, text, s.agentdArgs()...); err != nil {
-			break
+		if err == nil {
+			out, err = s.installer.RunAgentd(ctx, link, text, s.agentdArgs()...)
 		}
 	}
 	if fault.CodeOf(err) == tooold.CodeAgent {
-		return s.syncOlderAgentOverSSH(ctx, link)
+		return fanout.Outcome{}, s.removeFormerKeys(ctx, link)
 	}
 
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
@@ -416,30 +404,15 @@ func (s *syncRun) FinishAfterOrders(ctx context.Context, client *batch.Client, o
 	return nil
 }
 
-// syncOlderAgentOverSSH updates an agent that predates teams, by adding and removing signers one by one. It returns an
-// error if that cannot express the whole member list.
-func (s *syncRun) syncOlderAgentOverSSH(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
-	add := func(keys []byte) error {
-		_, err := s.installer.RunAgentd(ctx, link, keys, "signers", "add")
-		return err
-	}
-
-	remove := func(fingerprints []string) error {
-		if err := s.installer.RemoveSigners(ctx, link, s.signerChangeNumberFlag, fingerprints); agentmaint.CountMissingSigners(err) == 0 {
+// removeFormerKeys serves an agent that is too old for the member list. It always returns an error.
+func (s *syncRun) removeFormerKeys(ctx context.Context, link localstate.Link) error {
+	if former := s.FullList.RemovedFingerprints; len(former) > 0 {
+		err := s.installer.RemoveSigners(ctx, link, s.signerChangeNumberFlag, former)
+		if err != nil && agentmaint.CountMissingSigners(err) == 0 {
 			return err
 		}
-		return nil
 	}
-
-	whole, err := compat.SyncPreTeamAgent(s.FullList, add, remove)
-	if err != nil {
-		return fanout.Outcome{}, err
-	}
-	if s.opts.RemoveOtherSigners || !whole {
-		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; the other changes were applied")
-	}
-
-	return fanout.Outcome{Description: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
+	return agentmaint.AgentTooOld(link, "for the team's member list, so it has only lost the former keys")
 }
 
 const maxArgBytes = 64 << 10 // Linux limits one argument to 128 KiB

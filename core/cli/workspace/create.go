@@ -12,7 +12,6 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
@@ -132,10 +131,6 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	}
 	defer stopSSHAgent()
 
-	if err := checkAgentSupports(ctx, agent, request); err != nil {
-		return err
-	}
-
 	request.RepoHostKeys = repoKeysFromKnownHosts(ctx, c.Getenv("HOME"), request.Repos)
 	workspace, err := agent.CreateWorkspace(ctx, *request)
 	if err != nil {
@@ -156,26 +151,6 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 
 	_, err = c.Stdout.Println(workspace.Path)
 	return err
-}
-
-// checkAgentSupports fails if the agent is too old for --base, which it would silently ignore. For other newer features,
-// it only warns.
-func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.WorkspaceRequest) error {
-	hasFirstLine := req.ScriptShell == "" && (strings.HasPrefix(req.PrepareScript, "#!") || strings.HasPrefix(req.CleanupScript, "#!"))
-	if len(req.Repos) == 0 && !hasFirstLine {
-		return nil
-	}
-
-	isOld, err := hasOldWorkspaceSupport(ctx, agent)
-	switch {
-	case !isOld:
-		return err
-	case req.BaseRef != "":
-		return tooold.Agent(agent.MachineCall.DisplayName(), "for --base")
-	}
-
-	warnOfOldAgent(agent, "to check out tags, commits and submodules, and to read the #! line of a script")
-	return nil
 }
 
 // workspaceRequest reads the local files that the options name, and builds the request.

@@ -64,9 +64,6 @@ func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if len(list.Workspaces) > 0 && list.Workspaces[0].Usage == nil && !one.WantsJSON() {
-		one.Notef("the agent is too old to report size and last use; run: fleet update %s", command.Quote(one.DisplayName()))
-	}
 
 	for i := range list.Workspaces {
 		list.Workspaces[i].Machine = one.ID

@@ -134,9 +134,6 @@ func mayDiscardUnsaved(ctx context.Context, c *command.Call, agent *reach.Agent,
 	if !c.WantsJSON() && c.Interactive() {
 		return confirmUnsavedLoss(ctx, c, agent, opts)
 	}
-	if isOld, _ := hasOldWorkspaceSupport(ctx, agent); isOld { // the removal reports a failure
-		warnOfOldAgent(agent, "to keep unpushed or uncommitted work")
-	}
 	return false, nil
 }
 

@@ -1,11 +1,8 @@
 package workspace
 
 import (
-	"context"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/textfile"
@@ -43,18 +40,6 @@ func envFileFlag(variables *reach.EnvFlags) command.Flag {
 }
 
 const sshAgentUsage = "let git and the scripts use your ssh-agent during this command"
-
-// hasOldWorkspaceSupport reports whether the agent neither keeps work nor knows bases, tags and #! lines.
-func hasOldWorkspaceSupport(ctx context.Context, agent *reach.Agent) (bool, error) {
-	list, err := agent.Workspaces(ctx)
-	return err == nil && list.KeptAfterRemoval == nil, err
-}
-
-// warnOfOldAgent says what an agent is too old for, and how to update it. `what` begins with "to".
-func warnOfOldAgent(agent *reach.Agent, what string) {
-	f := tooold.Agent(agent.MachineCall.DisplayName(), what)
-	agent.MachineCall.Notef("fleet: warning: %s\nhint: %s", f.Msg, f.Hint)
-}
 
 // readScriptVariables reads each --env-file, and warns about a value that a request cannot carry.
 func readScriptVariables(c *command.Call, variables reach.EnvFlags) (map[string]string, error) {

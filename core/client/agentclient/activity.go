@@ -11,8 +11,6 @@ import (
 	"net/http"
 	"time"
 
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -22,9 +20,6 @@ const maxActivities = wire.MaxActivityRecordBytes / 64
 // Activities returns what people have begun on the machine from a time on.
 func (c *Client) Activities(ctx context.Context, since time.Time) (*wire.Activities, error) {
 	resp, err := c.request(ctx, http.MethodGet, wire.PathActivity+"?since="+since.UTC().Format(time.RFC3339), nil, upgradeRequest{})
-	if fault.CodeOf(err) == wire.CodeNotFound {
-		return nil, tooold.Agent(c.QuotedMachineName, "to keep an activity record")
-	}
 	if err != nil {
 		return nil, err
 	}

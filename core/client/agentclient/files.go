@@ -17,7 +17,6 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -220,7 +219,7 @@ type WriteOptions struct {
 	Mode          string // octal; if empty, an existing file keeps its mode and a new one gets the default
 	OnConflict    string // one of the wire.Conflict constants, or ""
 	IfMatch       string // if set, the ETag that the existing file must have; "*" matches any file
-	CreateParents bool   // create missing directories; an older agent ignores it
+	CreateParents bool   // create missing directories
 }
 
 // WriteFile atomically replaces a file with the data from r. It cannot be repeated after a lost connection,
@@ -247,9 +246,6 @@ func (c *Client) WriteFile(ctx context.Context, p string, how WriteOptions, r io
 	resp, err := c.requestWithHeaders(ctx, http.MethodPut, fileURLPath(p, query.Encode()), header, body, trailer)
 	if own := body.readErr(); own != nil { // report the local read error, which caused the request to fail
 		return nil, fmt.Errorf("cannot read the new content: %w", own)
-	}
-	if err != nil && how.OnConflict == wire.ConflictInPlace {
-		return nil, explainIfTooOld(err, compat.UnknownConflictMode, "--in-place")
 	}
 	if err != nil {
 		return nil, err

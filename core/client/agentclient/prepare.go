@@ -5,28 +5,19 @@ import (
 	"encoding/base64"
 	"io"
 	"net/http"
-	"sync"
-	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// prepareResponseTimeout is how long the client waits for a first response before it assumes that the agent is too
-// old to support wire.HeaderPrepareOutput.
-const prepareResponseTimeout = 3 * time.Second
-
 type prepareOutputKey struct{}
 
 // prepareOutputSink receives the output of a prepare script.
-type prepareOutputSink struct {
-	out           io.Writer
-	onUnsupported func()
-}
+type prepareOutputSink struct{ out io.Writer }
 
 // WithPrepareOutput returns a context that makes RunSession and CreateSession copy the output of the workspace's prepare script
-// to "out". Both methods call silent() once if the agent seems too old to send that output.
-func WithPrepareOutput(ctx context.Context, out io.Writer, silent func()) context.Context {
-	return context.WithValue(ctx, prepareOutputKey{}, &prepareOutputSink{out, sync.OnceFunc(silent)})
+// to "out".
+func WithPrepareOutput(ctx context.Context, out io.Writer) context.Context {
+	return context.WithValue(ctx, prepareOutputKey{}, &prepareOutputSink{out})
 }
 
 // prepareOutputSinkOf returns the sink for a request, or nil.
@@ -52,14 +43,7 @@ func (f *prepareOutputSink) awaitFinalResponse(next func() (*http.Response, erro
 		return next()
 	}
 
-	late := time.AfterFunc(prepareResponseTimeout, f.onUnsupported)
 	resp, err := next()
-	if !late.Stop() {
-		// The timer has fired. onUnsupported is a sync.OnceFunc, so this call only waits until the timer's call has
-		// finished.
-		f.onUnsupported()
-	}
-
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {
 		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepareOutput)); len(piece) > 0 {

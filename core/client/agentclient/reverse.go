@@ -15,9 +15,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// ErrReverseUnsupported means that agentd is too old for reverse forwards.
-var ErrReverseUnsupported = errors.New("the machine's agent is too old to support reverse forwarding")
-
 // RemoteListener is a port or socket on a machine. Connections to it are forwarded to this client.
 type RemoteListener struct {
 	// Address is the listening address, as reported by the machine.
@@ -40,9 +37,6 @@ func (c *Client) Listen(ctx context.Context, address string) (l *RemoteListener,
 
 func (l *RemoteListener) dialControlConn(ctx context.Context, address string) (_ net.Conn, chosen string, _ error) {
 	conn, header, err := l.client.dialUpgrade(ctx, l.urlPath+"?"+url.Values{"listen": {address}}.Encode(), wire.UpgradeReverse)
-	if isNotFound(err) {
-		err = ErrReverseUnsupported
-	}
 	chosen, _ = url.PathUnescape(header.Get(wire.HeaderListen))
 	return conn, chosen, err
 }
@@ -57,7 +51,7 @@ func (l *RemoteListener) Serve(ctx context.Context, notice func(text string), ar
 			conn, _, err = l.dialControlConn(ctx, l.Address)
 		}
 		if err != nil {
-			if errors.Is(err, ErrReverseUnsupported) || fault.Of(err).ExitStatus == fault.HostKey {
+			if fault.Of(err).ExitStatus == fault.HostKey {
 				return false, &nonRetryableError{err}
 			}
 			return false, finalIfRefused(err)

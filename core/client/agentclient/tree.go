@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strconv"
 
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/socket"
@@ -30,7 +29,7 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 	var a TreeCopyAnswer
 	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeRequest{protocol: wire.UpgradeTree})
 	if err != nil {
-		return nil, a, explainIfTooOld(err, compat.UnknownTreeOp, "--in-place")
+		return nil, a, err
 	}
 
 	conn, ok := resp.Body.(net.Conn)

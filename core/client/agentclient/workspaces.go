@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"time"
 
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -67,14 +66,14 @@ func (c *Client) RemoveWorkspace(ctx context.Context, name string, req wire.Remo
 func (c *Client) RunWorkspaceCleanup(ctx context.Context, name string, req wire.RemoveWorkspaceRequest) (*wire.Workspace, error) {
 	var out wire.Workspace
 	err := c.doJSON(ctx, http.MethodPost, workspacePath(name)+wire.PathWorkspaceCleanup, req, &out)
-	return &out, explainIfTooOld(err, compat.UnknownPath, "fleet workspace clean")
+	return &out, err
 }
 
 // UnsavedInWorkspace lists the work that a removal of the workspace would lose.
 func (c *Client) UnsavedInWorkspace(ctx context.Context, name string) ([]wire.UnsavedCheckout, error) {
 	var out wire.WorkspaceUnsaved
 	err := c.doJSON(ctx, http.MethodGet, workspacePath(name)+wire.PathWorkspaceUnsaved, nil, &out)
-	return out.Checkouts, explainIfTooOld(err, compat.UnknownPath, "this check")
+	return out.Checkouts, err
 }
 
 func workspacePath(name string) string { return wire.PathWorkspaces + "/" + url.PathEscape(name) }

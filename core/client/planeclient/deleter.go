@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -43,14 +42,13 @@ func (d *BatchDeleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer
 	d.mu.Unlock()
 
 	group.once.Do(func() { d.send(ctx, group) })
-	if f := fault.Of(group.err); f != nil && f.Code != wire.CodeNotFound {
+	if group.err != nil {
 		return wire.DeleteAnswer{}, group.err
 	}
 	if i := slices.IndexFunc(group.answer.Deleted, func(a wire.DeleteAnswer) bool { return a.Machine == id }); i >= 0 {
 		return group.answer.Deleted[i], nil
 	}
-	// Either the plane is too old for batches, or it refused to delete this machine. A separate request
-	// deletes the machine or returns the reason for the refusal.
+	// The plane refused to delete this machine. A separate request returns the reason.
 	d.singleRequestSlots <- struct{}{}
 	defer func() { <-d.singleRequestSlots }()
 	return d.client.Delete(ctx, id)

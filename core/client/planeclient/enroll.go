@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -88,27 +87,16 @@ func (c *Client) RequestImageEnrollment(ctx context.Context, credential secret.T
 	if err != nil && fault.Of(err).Code == wire.CodeLoginRequired {
 		return a, ErrGateTokenRequired
 	}
-	return a, explainImagesUnsupported(err)
+	return a, err
 }
 
 // PendingImageRequests returns the requests of the copies of images that wait now.
 func (c *Client) PendingImageRequests(ctx context.Context) (a wire.ImageRequests, err error) {
 	err = c.do(ctx, "GET", wire.PathImageRequests, nil, &a)
-	return a, explainImagesUnsupported(err)
+	return a, err
 }
 
 // ReadmissionRequests returns the requests of machines that ask for their former IDs. The plane has not verified them.
 func (c *Client) ReadmissionRequests(ctx context.Context) (wire.Readmissions, error) {
-	list, err := request[wire.Readmissions](ctx, c, "GET", wire.PathReadmissions, nil)
-	if fault.CodeOf(err) == wire.CodeNotFound {
-		return list, tooold.Plane("to admit a machine again")
-	}
-	return list, err
-}
-
-func explainImagesUnsupported(err error) error {
-	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
-		return tooold.Plane("for disk images")
-	}
-	return err
+	return request[wire.Readmissions](ctx, c, "GET", wire.PathReadmissions, nil)
 }

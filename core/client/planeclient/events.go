@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -18,8 +16,6 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 		asked := ids[:min(len(ids), wire.MaxPageSize)]
 		page, err := request[wire.Events](ctx, c, "POST", wire.PathEvents, wire.EventsRequest{MachineIDs: asked, Since: wire.Time{Time: since}})
 		switch {
-		case fault.CodeOf(err) == wire.CodeNotFound:
-			return all, tooold.Plane("for events")
 		case err != nil:
 			return all, err
 		case page.MachinesCovered < min(1, len(asked)), page.MachinesCovered > len(asked):

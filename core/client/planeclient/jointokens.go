@@ -4,17 +4,12 @@ import (
 	"context"
 	"net/url"
 
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// JoinTokens lists the images and admissions that have a join token. An older plane has none.
+// JoinTokens lists the images and admissions that have a join token.
 func (c *Client) JoinTokens(ctx context.Context) (wire.JoinTokens, error) {
-	all, err := request[wire.JoinTokens](ctx, c, "GET", wire.PathJoinTokens, nil)
-	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
-		return wire.JoinTokens{}, nil
-	}
-	return all, err
+	return request[wire.JoinTokens](ctx, c, "GET", wire.PathJoinTokens, nil)
 }
 
 // AddImageToken makes the plane accept the join token of a disk image.

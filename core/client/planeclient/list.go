@@ -73,9 +73,6 @@ func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each fun
 // EachMachinePage passes the selected machines to each() one page at a time, sorted by name and ID. There is always at
 // least one page. A machine that is renamed during the listing appears once, but possibly on a later page. `memory` is the
 // page's approximate size in bytes.
-//
-// Older planes neither paginate nor sort by name. EachMachinePage then sorts the machines itself, in batches of about
-// 100,000.
 func (c *Client) EachMachinePage(ctx context.Context, f wire.MachineFilter, each func(page wire.Machines, memory int) error) error {
 	return c.eachMachinePage(ctx, f, func(p *machinePage) error {
 		doc := p.Machines
@@ -83,10 +80,6 @@ func (c *Client) EachMachinePage(ctx context.Context, f wire.MachineFilter, each
 		return each(doc, p.memoryBytes)
 	})
 }
-
-// maxSortBytes is the memory limit, in bytes, for sorting machines locally when the plane is too old to sort
-// them.
-const maxSortBytes = 256 << 20
 
 // machinePage is one fetched page of the machine list.
 type machinePage struct {
@@ -113,8 +106,7 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 	if f.MatchNameOrID == "" && wire.CheckName(f.Names) == nil { // the plane can look up a single name or ID
 		one := f
 		one.MatchNameOrID = f.Names
-		query, _ := machineQueries(one)
-		page := c.fetchMachinePage(ctx, one, query, listTimeout, nil)
+		page := c.fetchMachinePage(ctx, one, machineQuery(one), listTimeout)
 		if page.err != nil {
 			return page.err
 		}
@@ -132,11 +124,8 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	basic, full := machineQueries(f)
-	page := c.fetchMachinePage(ctx, f, full, listTimeout, each)
-	if e := fault.Of(page.err); e != nil && e.ExitStatus == fault.Usage && page.Schema == "" && len(full) > len(basic) {
-		page = c.fetchMachinePage(ctx, f, basic, listTimeout, each) // an older plane refuses unknown parameters
-	}
+	query := machineQuery(f)
+	page := c.fetchMachinePage(ctx, f, query, listTimeout)
 
 	var after wire.MachineSortKey
 	listed := map[string]bool{}
@@ -155,15 +144,15 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 		}
 
 		after, left = next, left-current.fetchDuration
-		full.Set("after", current.Next)
+		query.Set("after", current.Next)
 		if renamedAfter > 0 {
-			full.Set("renamed_after", strconv.FormatUint(renamedAfter, 10))
+			query.Set("renamed_after", strconv.FormatUint(renamedAfter, 10))
 		}
 		ahead.Go(func() {
-			page = c.fetchMachinePage(ctx, f, full, left, nil)
-			if e := fault.Of(page.err); e != nil && e.ExitStatus == fault.Usage && full.Has("renamed_after") {
-				full.Del("renamed_after") // during an upgrade, a replica of the previous release refuses the parameter
-				page = c.fetchMachinePage(ctx, f, full, left, nil)
+			page = c.fetchMachinePage(ctx, f, query, left)
+			if e := fault.Of(page.err); e != nil && e.ExitStatus == fault.Usage && query.Has("renamed_after") {
+				query.Del("renamed_after") // during an upgrade, a replica of the previous release refuses the parameter
+				page = c.fetchMachinePage(ctx, f, query, left)
 			}
 		})
 		if err := each(current); err != nil {
@@ -174,44 +163,31 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 	return page.err
 }
 
-// machineQueries returns two queries for the first request. Every plane accepts `basic`. `full` adds pagination
-// and the filters that only newer planes support.
-func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
-	basic, full = url.Values{}, url.Values{}
+// machineQuery returns the query for the first request.
+func machineQuery(f wire.MachineFilter) url.Values {
+	query := url.Values{}
 	selector, _, _ := wire.SplitLabelSets(f.LabelSelector) // fetchMachinePage reports the error
 	for k, v := range map[string]string{
-		"match": f.MatchNameOrID, "selector": selector, "presence": f.Presence,
+		"match": f.MatchNameOrID, "selector": selector, "presence": f.Presence, "owner": f.Owner, "readiness": f.Readiness,
 		"lifecycle": f.Lifecycle, "blocker": f.Blocker, "agent_version": f.AgentVersion,
 	} {
 		if v != "" {
-			basic.Set(k, v)
-			full.Set(k, v)
+			query.Set(k, v)
 		}
 	}
 
-	if f.Owner != "" {
-		full.Set("owner", f.Owner)
-	}
-	if f.Readiness != "" {
-		full.Set("readiness", f.Readiness)
-	}
 	if f.Accepting != nil {
-		full.Set("accepting", strconv.FormatBool(*f.Accepting))
+		query.Set("accepting", strconv.FormatBool(*f.Accepting))
 	}
-
 	if f.MatchNameOrID == "" {
-		full.Set("limit", strconv.Itoa(wire.MaxPageSize))
+		query.Set("limit", strconv.Itoa(wire.MaxPageSize))
 	}
 
-	return basic, full
+	return query
 }
 
-// fetchMachinePage sends one request. If an older plane answers with a list that exceeds maxSortBytes, fetchMachinePage splits
-// the list into batches, returns the last batch and passes the earlier ones to overflow(). If overflow is nil,
-// the response must fit within maxPageBytes.
-func (c *Client) fetchMachinePage(
-	ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error,
-) *machinePage {
+// fetchMachinePage sends one request. The response must fit within maxPageBytes.
+func (c *Client) fetchMachinePage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration) *machinePage {
 	local, err := newLocalFilter(f)
 	if err != nil {
 		return &machinePage{err: err}
@@ -236,17 +212,10 @@ func (c *Client) fetchMachinePage(
 
 		*list = append(*list, m)
 		p.memoryBytes += estimateMemoryBytes(&m, size)
-		if p.memoryBytes > maxPageBytes && (p.Paged || overflow == nil) {
+		if p.memoryBytes > maxPageBytes {
 			return tooLargeError("a page of the plane's list", maxPageBytes)
 		}
-		if p.memoryBytes < maxSortBytes {
-			return nil
-		}
-
-		SortMachines(*list)
-		err := overflow(p)
-		*list, p.memoryBytes = nil, 0
-		return err
+		return nil
 	})
 
 	SortMachines(*list)

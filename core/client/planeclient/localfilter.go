@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/text/redact"
 )
 
-// localFilter is the part of a filter that the client applies, because some or all planes do not.
+// localFilter is the part of a filter that the client applies, because the plane does not.
 type localFilter struct {
 	wire.MachineFilter
 	facts, releases      wire.Selector
@@ -39,10 +39,7 @@ func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
 // match returns an error if it cannot tell whether the filter selects the machine.
 func (l *localFilter) match(m *wire.Machine) (bool, error) {
 	switch {
-	case l.Accepting != nil && m.Accepting != *l.Accepting,
-		l.Owner != "" && m.Owner != l.Owner,
-		l.Readiness != "" && m.Readiness.State != l.Readiness,
-		l.Names != "" && !l.names.Has(m.Name, m.ID),
+	case l.Names != "" && !l.names.Has(m.Name, m.ID),
 		l.excludedNames.Has(m.Name, m.ID),
 		slices.ContainsFunc(l.releases, func(c wire.SelectorTerm) bool { return (m.Release(c.Key).Version == c.Value) == c.Negated }),
 		slices.ContainsFunc(l.labelSets, func(s wire.LabelSetCondition) bool { return !s.Match(m.Labels) }):

@@ -7,7 +7,6 @@ import (
 	"strconv"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -52,29 +51,11 @@ func (c *Client) requestOrder(ctx context.Context, method, path string, in any, 
 			c.url, o.ID, o.Machine, id, machine)
 	}
 	if err != nil {
-		return none, c.explainOrdersUnsupported(ctx, err)
+		return none, err
 	}
 
 	clearLocalFields(&o)
 	return Unverified[wire.OrderRecord]{o}, nil
-}
-
-// explainOrdersUnsupported replaces a "not found" error with a clearer one if the plane is too old to support orders.
-// Otherwise it returns err unchanged.
-func (c *Client) explainOrdersUnsupported(ctx context.Context, err error) error {
-	if f := fault.Of(err); err == nil || f.Code != wire.CodeNotFound {
-		return err
-	}
-	if _, lerr := c.fetchOrdersPage(ctx, wire.OrderFilter{ID: "any"}, func(Unverified[wire.OrderRecord], int) error {
-		return nil
-	}); lerr == nil || fault.Of(lerr).Code != wire.CodeNotFound {
-		return err
-	}
-	return ordersUnsupportedError(c.url)
-}
-
-func ordersUnsupportedError(url string) error {
-	return fault.New(fault.Refused, "no_orders", "the plane %s is too old to support orders", url).WithHint("ask the plane's operator to update planed")
 }
 
 // EachOrder calls each() for every order that the filter selects, newest first. `memory` is the order's
@@ -87,8 +68,6 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 		next, err := c.fetchOrdersPage(ctx, f, each)
 		number, _ := strconv.ParseUint(next, 10, 64) // a malformed value gives 0 or MaxUint64; both are refused below
 		switch {
-		case err != nil && fault.Of(err).Code == wire.CodeNotFound:
-			return ordersUnsupportedError(c.url)
 		case err != nil || next == "":
 			return err
 		case number == 0 || number >= before:
@@ -155,9 +134,5 @@ func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) (Unverified[[]w
 
 // DismissFailedOrders ends the attention that failed orders need, for everybody.
 func (c *Client) DismissFailedOrders(ctx context.Context, d wire.Dismissal) (wire.Dismissed, error) {
-	answer, err := request[wire.Dismissed](ctx, c, "POST", wire.PathOrderDismissals, d)
-	if fault.CodeOf(err) == wire.CodeNotFound {
-		err = tooold.Plane("to dismiss orders")
-	}
-	return answer, err
+	return request[wire.Dismissed](ctx, c, "POST", wire.PathOrderDismissals, d)
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 )
@@ -30,9 +29,6 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 		clockErr := checkClockSkew(resp.Header, time.Now())
 		err = c.decode(ctx, resp, maxReleaseReportBytes, &report) // also with a wrong clock, because it closes the response
 		err = cmp.Or(clockErr, err)
-	}
-	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
-		err = tooold.Plane("for releases")
 	}
 	if err != nil {
 		return Unverified[wire.ReleaseReport]{}, err

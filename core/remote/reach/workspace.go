@@ -59,8 +59,5 @@ func WithPrepareScriptOutput(ctx context.Context, c *command.Call, one *fanout.M
 	if workspace == "" || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
 		return ctx
 	}
-	return agentclient.WithPrepareOutput(ctx, one.Stderr.ProgramOutputWriter(), func() {
-		one.Notef("fleet: waiting for workspace %s; the agent seems too old to show the prepare script's output\nhint: fleet update %s",
-			workspace, command.Quote(one.DisplayName()))
-	})
+	return agentclient.WithPrepareOutput(ctx, one.Stderr.ProgramOutputWriter())
 }

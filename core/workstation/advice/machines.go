@@ -16,20 +16,6 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// Concerns returns the machines that need attention. For an older plane, it derives them from the counts.
-func Concerns(doc wire.Overview) []wire.Concern {
-	if doc.Concerns != nil {
-		return doc.Concerns
-	}
-	return slices.DeleteFunc([]wire.Concern{
-		{Kind: wire.ConcernSilent, Count: doc.Machines.Silent, FirstMachines: doc.Silent},
-		{Kind: wire.ConcernBlocked, Count: doc.Machines.Blocked, FirstMachines: doc.Blocked},
-		{Kind: wire.ConcernClone, Count: doc.Machines.SuspectedClones, FirstMachines: doc.SuspectedClones},
-		{Kind: wire.ConcernNever, Count: doc.Machines.NeverCheckedIn, FirstMachines: doc.NeverCheckedIn},
-		{Kind: wire.ConcernStuck, Count: doc.StuckOrderMachines, FirstMachines: doc.Stuck},
-	}, func(c wire.Concern) bool { return c.Count == 0 })
-}
-
 // exampleMachine is the one machine that a problem's steps are written for. Once it is fixed, the next overview picks another.
 type exampleMachine struct {
 	wire.Machine
@@ -69,7 +55,7 @@ var stepsByConcernKind = map[string]func(*Facts, exampleMachine) []remedy.Step{
 }
 
 func (f *Facts) machineItems() (items []Item) {
-	for _, c := range Concerns(f.Overview) {
+	for _, c := range f.Overview.Concerns {
 		kind := cmp.Or(alertkind.ByName(c.Kind).MachineConcern, &alertkind.MachineConcern{PhraseAfterCount: c.Kind}) // a newer plane can know more kinds
 		state := kind.PhraseAfterCount
 		if c.Kind == wire.ConcernHealth {

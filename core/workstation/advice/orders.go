@@ -41,12 +41,6 @@ func (f *Facts) orderItems() (items []Item) {
 func (f *Facts) failedOrdersItem() Item {
 	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
 	it := newItem("failed_orders", phrase.CountWithNoun(count, "order", "orders")+" failed", remedy.Inspect("", "order", "ls", "--unresolved"))
-	if len(batches) == 0 {
-		it.Problem += " in the last 24 hours"
-		it.Steps = []remedy.Step{remedy.Inspect("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
-		return it
-	}
-
 	dismiss := []string{"order", "dismiss"}
 	for _, b := range batches {
 		count -= b.Count

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/invocation/factory"
@@ -31,12 +30,7 @@ func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[st
 	if err != nil {
 		return nil, err
 	}
-	reports, err := client.ReportedSigners(ctx, ids)
-	if code := fault.CodeOf(err); code == wire.CodeBadRequest || code == wire.CodeNotFound {
-		return nil, tooold.Plane("to report a machine's signers").
-			WithHint("update planed, or link the machine with fleet host link")
-	}
-	return reports, err
+	return client.ReportedSigners(ctx, ids)
 }
 
 // CountMissingSigners returns how many of the keys passed to install.Env.RemoveSigners the machine did not have. The other

@@ -2,11 +2,9 @@ package planeops
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
@@ -17,17 +15,13 @@ import (
 // DefaultAnswerTimeout is the default timeout for a machine to answer a request.
 const DefaultAnswerTimeout = 5 * time.Minute
 
-// RequireRequestSupport returns an error if the machine's agent does not support this kind of request. It returns the
-// same error if the plane is too old to report what the agent supports.
-func RequireRequestSupport(ctx context.Context, p *planeclient.Client, id, kind string) error {
+// RequireSupportedAgent returns an error if the machine's agent is too old for requests.
+func RequireSupportedAgent(ctx context.Context, p *planeclient.Client, id string) error {
 	m, err := p.Machine(ctx, id)
-	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.FeatureAnswers, kind) {
-		return err
+	if err == nil && m.Agent.IsTooOld() {
+		return tooold.UnsupportedAgent(phrase.MachineNameOrID(m.Name, m.ID))
 	}
-	name := phrase.MachineNameOrID(m.Name, m.ID)
-	return fault.New(fault.Refused, tooold.CodeAgent,
-		"the agent of %s (version %s) or the plane is too old for this request", name, phrase.Sanitize(m.Agent.Version)).
-		WithHint("fleet update %s", command.Quote(name))
+	return err
 }
 
 // DescribeWhenMachineAnswers describes when the machine can be expected to answer a pending request.
