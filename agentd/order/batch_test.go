@@ -137,17 +137,6 @@ func TestMachineAsksAgainWhenBlockerIsGone(t *testing.T) {
 	})
 }
 
-func TestBlockedMachineAsksOldPlaneOnce(t *testing.T) {
-	onBench(t, func(b bench) {
-		b.plane.batches = false
-		b.r.BlockerCode = func() string { return "disk_floor" }
-		b.expect(b.hand("a", ordinary), "a waiting")
-		if said := b.hand("a", ordinary); said != nil {
-			t.Errorf("it sends %q", said)
-		}
-	})
-}
-
 func TestOrderWaitsForItsTurnAndItsTime(t *testing.T) {
 	onBench(t, func(b bench) {
 		b.expect(b.hand("later", func(o *wire.Order) { o.NotBefore.Time = b.now.Add(time.Minute) }), "later waiting not_before")

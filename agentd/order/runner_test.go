@@ -20,7 +20,7 @@ type recorder struct {
 	queue []wire.OrderOffer
 	said  []string
 	fails bool
-	// If "batches" is true, the plane knows batches. It then records what holds the orders, the receipts and the codes.
+	// If "batches" is true, the plane records what holds the orders, the receipts and the codes, and offers orders despite a hold.
 	batches  bool
 	nextS    float64
 	checkInS float64 // the answer to a result
@@ -60,7 +60,7 @@ func (p *recorder) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Order
 		p.said = append(p.said, strings.TrimSpace("receipt "+receipt.OrderID+" "+receipt.RefusedReason))
 	}
 
-	if len(p.queue) == 0 {
+	if len(p.queue) == 0 || (!p.batches && c.HoldReason != "") {
 		return &wire.OrderOffer{NextClaimS: cmp.Or(p.nextS, 900), SupportsBatches: p.batches}, nil
 	}
 

@@ -180,10 +180,7 @@ func TestMachineThatMayBeSilentNeedsNoAdvice(t *testing.T) {
 	if items := f.Items(); len(items) != 0 {
 		t.Error(items)
 	}
-	f.Overview.Concerns = nil // an older plane
-	if items := f.Items(); len(items) != 1 {
-		t.Error(items)
-	}
+
 }
 
 func TestEveryCommandOfAdviceParses(t *testing.T) {

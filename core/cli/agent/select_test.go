@@ -41,6 +41,7 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 			}
 		}
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		json.NewEncoder(w).Encode(out)
 	}))
 	t.Cleanup(ts.Close)

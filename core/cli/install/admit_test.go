@@ -107,13 +107,6 @@ func TestAdmitRefusesBadInput(t *testing.T) {
 	p.fleet(9, "already exists", "admit", "new", "old", "--out", p.home)
 }
 
-func TestAdmitNamesOldPlane(t *testing.T) {
-	p := newJoinPlane(t)
-	p.answer("POST "+wire.PathMachines, http.StatusBadRequest,
-		wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBadRequest, Message: `cannot decode the body of the request: unknown field "expires_s"`}})
-	p.fleet(9, "too old", "admit", "box", "--out", p.home)
-}
-
 func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
 	p := newJoinPlane(t)
 	p.answer("POST "+wire.PathMachines, http.StatusOK, wire.AdmitAnswer{Machine: wire.NewMachineID(), CredentialGeneration: 1, Status: wire.AdmitNew})

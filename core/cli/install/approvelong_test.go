@@ -80,16 +80,8 @@ func TestApproveRefusesWrongSecretPart(t *testing.T) {
 	p.fleet(9, "do not match", "approve", code.RevealGrouped(), "--yes")
 }
 
-func TestLongCodeNamesOldPlane(t *testing.T) {
-	t.Run("the plane has dropped the address", func(t *testing.T) {
-		p := newJoinPlane(t)
-		p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH"})
-		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", "ABCDEFGH"+join.NewCode().SecretPart.Reveal(), "--yes")
-	})
-	t.Run("an old replica gets the approval", func(t *testing.T) {
-		p := newJoinPlane(t)
-		p.answer("POST "+wire.PathEnrollmentApprove, http.StatusBadRequest,
-			wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBadRequest, Message: `cannot decode the body of the request: unknown field "sealed_signer"`}})
-		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", p.waits().RevealGrouped(), "--yes")
-	})
+func TestLongCodeNeedsMachinesKeyFromPlane(t *testing.T) {
+	p := newJoinPlane(t)
+	p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH"})
+	p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", "ABCDEFGH"+join.NewCode().SecretPart.Reveal(), "--yes")
 }

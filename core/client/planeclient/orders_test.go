@@ -42,23 +42,6 @@ func TestAnswerAboutAnotherOrderIsRefused(t *testing.T) {
 	}
 }
 
-func TestPlaneWithoutOrdersIsNamed(t *testing.T) {
-	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusNotFound)
-		fmt.Fprint(w, `{"error":{"code":"not_found","message":"no such path"}}`)
-	})
-
-	_, show := c.Order(t.Context(), oneID, "nightly")
-	_, list := c.Orders(t.Context(), wire.OrderFilter{})
-	_, submit := c.SubmitOrder(t.Context(), &wire.OrderSubmission{MachineID: oneID, ID: "nightly"})
-	for _, err := range []error{show, list, submit} {
-		if fault.Of(err) == nil || fault.Of(err).Code != "no_orders" {
-			t.Errorf("plane without orders: got %v, want no_orders", err)
-		}
-	}
-}
-
 func TestOrdersOfAllPagesAreListed(t *testing.T) {
 	next := map[string]string{"": "7", "7": "3", "3": ""}
 	c := client(t, func(w http.ResponseWriter, r *http.Request) {
