@@ -30,6 +30,7 @@ func getCommand(via reach.Reach) *command.Command {
   script, verify, undo   the scripts of --script, --verify and --undo
   files/                 the files of --file
   each/                  with --entries, the current per-machine files
+  named/NAME             a link to each/ with the name that --each had
 
 Variables and input are not written. This command requires a member with full access.`,
 		MinArgs:    2,

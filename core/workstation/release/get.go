@@ -134,6 +134,13 @@ func (s *Snapshot) exportEntries(ctx context.Context, r *history.Release, v *his
 		return err
 	}
 
+	if link := planner.NamedEachDir(v); link != "each" {
+		link = filepath.Join(dir, link)
+		if err := cmp.Or(os.Mkdir(filepath.Dir(link), 0o700), os.Symlink("../each", link)); err != nil {
+			return err
+		}
+	}
+
 	names := slices.AppendSeq(history.NamesOf(r.TeamMachines), maps.Keys(own.ByName))
 	for _, m := range r.TeamMachines {
 		for key, value := range m.Labels {

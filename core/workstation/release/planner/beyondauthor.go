@@ -2,6 +2,7 @@ package planner
 
 import (
 	"path"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -27,6 +28,15 @@ func errBeyondAuthor(r *history.Release, v *history.Revision, selection history.
 		WithSteps(republishStep(r, v, targets), remedy.Fix("or select only the machines that "+author+" has access to"))
 }
 
+// NamedEachDir returns the path in a downloaded version that publishes its per-machine files under their original name.
+func NamedEachDir(v *history.Revision) string {
+	name := string(v.OpenedBody.Work.EachName)
+	if name == "each" || name == "." || !filepath.IsLocal(name) || path.Base(name) != name {
+		return "each"
+	}
+	return "named/" + name
+}
+
 // republishStep returns the commands that download a version and publish it under the user's own key. The copy needs another
 // name, because the downloaded scripts have other names.
 func republishStep(r *history.Release, v *history.Revision, targets []string) remedy.Step {
@@ -46,7 +56,7 @@ func republishStep(r *history.Release, v *history.Revision, targets []string) re
 	}
 	if work.EachName != "" {
 		get = append(get, "--entries")
-		run = append(run, "--each", path.Join(dir, "each"))
+		run = append(run, "--each", path.Join(dir, NamedEachDir(v)))
 	}
 
 	addIf(len(work.Script) > 0, "--script", path.Join(dir, "script"))
