@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
@@ -33,7 +34,7 @@ func stopCommand(via reach.Reach) *command.Command {
 
 func stopAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
 	status, err := agent.Stop(ctx, wire.ReasonPerson)
-	if reach.IsAgentUnreachable(err) {
+	if reach.IsAgentUnreachable(err) || fault.CodeOf(err) == tooold.CodeAgent {
 		return agent.Target.StartOrStopAgent(ctx, "stop") // records the stop even if the agent is not running
 	}
 	return status, err

@@ -297,7 +297,8 @@ func TestSelectorSubmitsOrderForEachMachine(t *testing.T) {
 func TestWaitReturnsExitCodeOfCommand(t *testing.T) {
 	w := newOrderWorld(t)
 	w.know(w.laptop.ID, w.address(), "2")
-	if out, errOut, exit := w.run("", "order", "submit", "laptop", "--id", "x", "--wait", "--", "false"); exit != 7 || out != "x\n" || errOut != "" {
+	if out, errOut, exit := w.run("", "order", "submit", "laptop", "--id", "x", "--wait", "--", "false"); exit != 7 || out != "x\n" ||
+		!strings.HasPrefix(errOut, w.laptop.ID+"/x: the result is unverified") || strings.Count(errOut, "\n") != 1 {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "server", "--wait", "--", "false"); exit != fault.ExecFailure || errOut == "" {

@@ -404,15 +404,21 @@ func (s *syncRun) FinishAfterOrders(ctx context.Context, client *batch.Client, o
 	return nil
 }
 
-// removeFormerKeys serves an agent that is too old for the member list. It always returns an error.
+// removeFormerKeys serves an agent that is too old for the member list. It adds the full members first, so that somebody can
+// still sign the agent's update. It always returns an error.
 func (s *syncRun) removeFormerKeys(ctx context.Context, link localstate.Link) error {
+	full := signerfile.FormatWithoutLimits(signerfile.OfKind(s.FullList.Signers, wire.SignerFull))
+	if _, err := s.installer.RunAgentd(ctx, link, full, "signers", "add"); err != nil {
+		return err
+	}
+
 	if former := s.FullList.RemovedFingerprints; len(former) > 0 {
 		err := s.installer.RemoveSigners(ctx, link, s.signerChangeNumberFlag, former)
 		if err != nil && agentmaint.CountMissingSigners(err) == 0 {
 			return err
 		}
 	}
-	return agentmaint.AgentTooOld(link, "for the team's member list, so it has only lost the former keys")
+	return agentmaint.AgentTooOld(link, "for the team's member list, so fleet only added the members with full access and removed the former keys")
 }
 
 const maxArgBytes = 64 << 10 // Linux limits one argument to 128 KiB

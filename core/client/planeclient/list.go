@@ -36,10 +36,7 @@ func (c *Client) MachineNamesAndIDs(ctx context.Context, f wire.MachineFilter) (
 	memory := 0
 	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		memory += 128 + len(m.Name)
-		all = append(all, wire.MachineSortKey{
-			Name: m.Name,
-			ID:   m.ID,
-		}) // clone the strings, so that they do not keep the whole JSON row in memory
+		all = append(all, wire.MachineSortKey{Name: m.Name, ID: m.ID})
 		return checkListMemory(memory, selectFewerHint)
 	})
 	return all, err

@@ -24,7 +24,7 @@ func TestOldAgentGetsOnlyWhatItsUpgradeNeeds(t *testing.T) {
 	}{
 		"fleet run":                   {Job{Work: script, NeedsSupportedAgent: true}, planeclient.AgentSupport{}, "script"},
 		"fleet run, old agent":        {Job{Work: script, NeedsSupportedAgent: true}, old, "left out"},
-		"fleet run, never checked in": {Job{Work: script, NeedsSupportedAgent: true}, unknown, "wrapped"},
+		"fleet run, never checked in": {Job{Work: script, NeedsSupportedAgent: true}, unknown, "script"},
 		"update, old agent":           {Job{Work: update}, old, "script"},
 		"update, oldest agent":        {Job{Work: update}, oldest, "left out"},
 		"command, oldest agent":       {Job{Work: orderspec.Work{InTurn: true}}, oldest, "command"},
@@ -35,11 +35,12 @@ func TestOldAgentGetsOnlyWhatItsUpgradeNeeds(t *testing.T) {
 	} {
 		c.job.Work.Argv = []wire.Exact{"up.sh"}
 		po := &PendingOrder{job: &c.job, agent: c.agent}
+		(&Plan{client: newBench(t, 0).Client, Pending: []*PendingOrder{po}}).skipUnsupportedAgents()
 
 		o := buildOrder(po, 0, noon)
 		got := "command"
 		switch {
-		case !po.isSupported():
+		case po.SkipErr != nil:
 			got = "left out"
 		case po.agent.PredatesBatches && o.NeedsBatchFeature():
 			got = "unreadable"

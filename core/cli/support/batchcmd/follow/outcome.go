@@ -13,6 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
+const unverifiedNote = "the result is unverified, because the agent cannot sign it or fleet does not know its key"
+
 // ExitCode returns the exit code of a finished order. It returns an error if the command did not run or the
 // exit code is unknown.
 func ExitCode(o wire.OrderRecord) (int, error) {

@@ -66,6 +66,9 @@ func PrintWarningOrPhaseFailure(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
 		c.Notef("%s: %s", phrase.QualifiedOrderID(o), describeWarning(o.Warning))
 	}
+	if o.Unverified && !c.WantsJSON() {
+		c.Notef("%s: %s", phrase.QualifiedOrderID(o), unverifiedNote)
+	}
 	if description := phrase.DescribeOrderFailure(o); description != "" && !c.WantsJSON() {
 		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(failedOutputHint(phrase.QualifiedOrderID(o)))
 		PrintFailure(c, phrase.QualifiedOrderID(o), failure)
