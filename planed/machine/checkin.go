@@ -143,14 +143,16 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	}
 
 	t.SaidLifecycle, t.StopReason = said, reason
-	if SanitizeShortText(b.BootID) != t.BootID { // two copies of a disk also count alike
-		t.DiskForgotWrites = b.BootCount != 0 && b.BootCount == t.Boots && !r.CloneSuspected
+	boot := SanitizeShortText(b.BootID)
+	if boot != t.BootID {
+		// An older agent in between may have spelled the same boot differently. Two copies of a disk also count alike.
+		t.DiskForgotWrites = b.BootCount != 0 && b.BootCount == t.Boots && boot != t.CountedBootID && !r.CloneSuspected
 	}
 	if b.BootCount != 0 {
-		t.Boots = b.BootCount
+		t.Boots, t.CountedBootID = b.BootCount, boot
 	}
 
-	t.BootID, t.Proxy = SanitizeShortText(b.BootID), b.UsesProxy
+	t.BootID, t.Proxy = boot, b.UsesProxy
 	t.OS, t.Arch = SanitizeShortText(b.OS), SanitizeShortText(b.Arch)
 	t.Version, t.CheckURL = SanitizeShortText(b.AgentVersion), sanitizeText(b.CheckInURL, c.IsPlaneURL)
 	if b.InstallScope != "" {

@@ -131,8 +131,9 @@ type Reported struct {
 	StopReason       string     `json:"reason,omitempty"`
 	LifecycleSince   time.Time  `json:"since,omitzero"` // when SaidLifecycle or StopReason last changed
 	BootID           string     `json:"boot,omitempty"`
-	Boots            int64      `json:"boots,omitempty"`  // the last wire.CheckBody.BootCount other than 0
-	DiskForgotWrites bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgotBoot
+	Boots            int64      `json:"boots,omitempty"`        // the last wire.CheckBody.BootCount other than 0
+	CountedBootID    string     `json:"counted_boot,omitempty"` // the BootID that came with Boots
+	DiskForgotWrites bool       `json:"forgot,omitempty"`       // see wire.CheckAnswer.DiskForgotBoot
 	wire.MachineAgent
 	Blockers              []wire.Blocker        `json:"blockers,omitempty"`
 	ProbedAt              time.Time             `json:"probed_at,omitzero"`     // zero until a check-in reports readiness

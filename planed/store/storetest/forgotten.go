@@ -51,7 +51,11 @@ func repeatedBootCountShowsForgetfulDisk(t *testing.T, f Fixture) {
 		boot   string
 		boots  int64
 		forgot bool
-	}{{"a", 1, false}, {"b", 2, false}, {"c", 2, true}, {"d", 3, false}, {"e", 0, false}, {"f", 0, false}, {"g", 4, false}} {
+	}{
+		{"a", 1, false}, {"b", 2, false}, {"c", 2, true}, {"d", 3, false}, {"e", 0, false}, {"f", 0, false}, {"g", 4, false},
+		{"g-of-old-agent", 0, false}, {"g", 4, false}, // a rollback and an update in one boot
+		{"h", 0, false}, {"h.1", 4, true}, // a boot that has brought the old agent back
+	} {
 		if got := r.checksIn(b[0], c.boot, wire.CheckBody{BootCount: c.boots}).DiskForgot; got != c.forgot {
 			t.Errorf("boot %s with the number %d: forgot is %t", c.boot, c.boots, got)
 		}
