@@ -37,6 +37,16 @@ func (w *world) currentVersion() string {
 	return strings.Fields(w.withPrograms(bin).must("planed", "version"))[1]
 }
 
+// awaitUpdated waits until a machine runs the agent of this tree under that agent's service files. After an update by an
+// older agent, writing these takes one more restart.
+func (c console) awaitUpdated(machine string) {
+	c.t.Helper()
+	c.runs(machine, c.currentVersion())
+	c.nothing(c.h, c.account, "cd "+c.data+` && grep -qsF "$(basename "$(readlink current)")" service-files.json &&
+test ! -e service-change.json || echo the service files are outdated`)
+	c.runs(machine, c.currentVersion())
+}
+
 // TestReleasedProgramsAndDataWork lets a release install its agent, create a workspace and start a session. It then replaces
 // the plane and later the agent, and rolls the agent back. After each step, every supported fleet must work with the same state
 // files, unless the agent is too old.

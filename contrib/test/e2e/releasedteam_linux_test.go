@@ -52,7 +52,7 @@ func testTeamChangesPrograms(t *testing.T, from, to string, release released.Rel
 	}
 	team.now.must("fleet", "team", "save") // hands the team's key to mo
 	team.endsOrderWithPhases(mo)
-	team.updatesOldAgent(team.now, "web")
+	team.updatesOldAgent(console{team.now, team.h, "dana", dataGlob}, "web")
 	team.retriesFromRecord(mo)
 	team.admitsCopy(mo)
 	team.publishes(mo.world, "v2")
@@ -74,13 +74,13 @@ func (team *changingTeam) firstMember() *world {
 }
 
 // updatesOldAgent updates a machine if the release's agent is too old, and reports whether it was.
-func (team *changingTeam) updatesOldAgent(on *world, machine string) bool {
+func (team *changingTeam) updatesOldAgent(on console, machine string) bool {
 	if !team.release.IsAgentTooOld() {
 		return false
 	}
 	on.awaitCheckIn(machine)
 	on.must("fleet", "update", machine, "--or-order")
-	on.runs(machine, on.currentVersion())
+	on.awaitUpdated(machine)
 	return true
 }
 
@@ -151,7 +151,7 @@ func (team *changingTeam) admitsCopy(mo *computer) {
 	w.boot(team.image)
 	w.awaitWaiting("SN-1")
 	w.approves("--from", w.file("devices.csv", "serial,name,label.role\nSN-1,copy,kiosk\n"))
-	if team.updatesOldAgent(mo.world, "copy") {
+	if team.updatesOldAgent(console{mo.world, team.image, "root", rootDataDir}, "copy") {
 		mo.must("fleet", "release", "sync", "till")
 	}
 	team.awaitVersion("v1", team.image)

@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestNoUpgradeNeedsSiteVisit lets a release install its agent, and then upgrades the workstation and the server. With sshd
@@ -49,7 +50,6 @@ func testNoUpgradeNeedsSiteVisit(t *testing.T, release released.Release) {
 	countKey := "grep -cF '" + strings.Fields(public)[1] + "' " + dataGlob + "/signers"
 	atBox.types(countKey, 0, "1")
 	fingerprint := strings.Fields(w.runScript("ssh-keygen -lf " + key + ".pub").out)[1]
-	version := w.currentVersion()
 	if !hasOrders { // its agent cannot change its signers either
 		w.must("fleet", "update", "box")
 	}
@@ -72,7 +72,7 @@ func testNoUpgradeNeedsSiteVisit(t *testing.T, release released.Release) {
 	if r := update(); r.exit != 0 {
 		t.Fatalf("the update: %s", r)
 	}
-	w.runs("box", version)
+	atBox.awaitUpdated("box")
 	takesOnlyOwnersOrders()
 
 	if release == released.Second || release == released.Third {
@@ -80,12 +80,15 @@ func testNoUpgradeNeedsSiteVisit(t *testing.T, release released.Release) {
 		w.fails(3, "did not sign", "rollback", "box", "--or-order")
 		w.runs("box", release.Version)
 		t.Logf("the update after the rollback: %s", update())
-		w.runs("box", version)
+		atBox.awaitUpdated("box")
 	} else {
 		w.must("fleet", "rollback", "box", "--or-order")
 		w.runs("box", release.Version)
 	}
 	takesOnlyOwnersOrders()
+	if b, warns := w.blockerOf("box", wire.CodeDiskForgets); warns { // this would refuse the next update
+		t.Errorf("the plane takes the change of versions for a boot: %+v", b)
+	}
 }
 
 // updateFromWebServer serves a bundle in the lab, and types the upgrade guide's order that installs it on "box".
