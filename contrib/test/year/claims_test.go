@@ -34,7 +34,7 @@ func TestRenamedMachineClaimsVersionOfFormerName(t *testing.T) { // R53
 		w.exits(0, dana, strings.Replace(w.publication(dana, installed), "-l ", "", 1))
 		w.switchOff(m)
 		w.exits(0, dana, strings.Replace(w.publication(dana, next), "-l ", "", 1)+" --detach")
-		w.exits(0, dana, "fleet rename "+m.name+" clinic", "a sync by an older fleet")
+		w.exits(0, dana, "fleet rename "+m.name+" clinic")
 		w.wake(m)
 		w.requireTide(m, next, "")
 		w.requireNoOrders(0, dana, "fleet release sync", "no machines need an order")

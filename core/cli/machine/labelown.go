@@ -20,7 +20,7 @@ to new versions and to runs with --reboot, unless the command sets --window. The
 accepts the syntax of --window. fleet.freeze=NAME keeps the machine at its current version of a
 release, unless a command names the machine explicitly. NAME can be "all". Setting either label
 replaces or cancels waiting release orders. Both labels require an upgraded team. They protect
-against mistakes, not against a stolen key, and older versions of fleet ignore them.`
+against mistakes, not against a stolen key.`
 
 // changeControlLabels are the labels that say when a machine may change.
 var changeControlLabels = []string{releasestate.WindowLabel, releasestate.FreezeLabel}

@@ -81,7 +81,7 @@ func runWait(ctx context.Context, c *factory.Call, opts waitOptions) error {
 	w := &waiter{
 		opts:         opts,
 		client:       client,
-		fetchMachine: planeops.NewMachineFetcher(client, selection, machines),
+		fetchMachine: planeops.NewMachineFetcher(client, machines),
 		probeSlots:   make(chan struct{}, maxProbeRequests),
 	}
 	return selection.RunEach(ctx, c, machines, w.waitForOne, nil)

@@ -259,18 +259,7 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 		return visit(o, memory)
 	}
 
-	err := l.finder.VerifyingClient.EachOrder(ctx, l.filter, selected)
-	if err == nil || read > 0 || fault.Of(err).ExitStatus != fault.Usage {
-		return err
-	}
-
-	// A plane without batches refuses their filters. Its orders have the ID of their submission, and no retries.
-	older := l.filter
-	older.ID = older.BatchID
-	older.BatchID = ""
-	older.OnlyFailed = false
-	older.OnlyUnresolved = false
-	return l.finder.VerifyingClient.EachOrder(ctx, older, selected)
+	return l.finder.VerifyingClient.EachOrder(ctx, l.filter, selected)
 }
 
 func (l orderQuery) all(ctx context.Context) ([]wire.OrderRecord, error) {

@@ -42,7 +42,7 @@ func (c *Client) Machine(ctx context.Context, id string) (wire.Machine, error) {
 }
 
 // MachineAndPollInterval is like Machine, but also returns the time between the machine's polls for orders. That is 0 if it waits
-// for its next check-in, if the plane is too old to tell, and without Options.Interactive.
+// for its next check-in, and without Options.Interactive.
 func (c *Client) MachineAndPollInterval(ctx context.Context, id string) (m wire.Machine, pollInterval time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

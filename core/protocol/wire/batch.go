@@ -227,15 +227,6 @@ func (s *OrderSupport) fieldForFeature(feature string) *[]string {
 	}[feature]
 }
 
-// MachinesWithout returns the machines whose agents lack a feature, and whether the plane knows the feature.
-func (s *OrderSupport) MachinesWithout(feature string) (machines []string, known bool) {
-	machines = s.WithoutFeature[feature]
-	if field := s.fieldForFeature(feature); field != nil {
-		machines = *field
-	}
-	return machines, machines != nil || feature == FeatureBatches // a plane without batches does not answer
-}
-
 // SetMachinesWithout records that the plane knows a feature, and that the agents of these machines lack it.
 func (s *OrderSupport) SetMachinesWithout(feature string, machines []string) {
 	if machines == nil {

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"encoding/json"
-	"slices"
 	"testing"
 )
 
@@ -16,15 +15,5 @@ func TestOrderSupportKeepsReleasedFields(t *testing.T) {
 	const want = `{"older":[],"without_phases":null,"without_puts":null,"without_meetings":null,"without_releases":null,"without_windows":["a"],"without":{"later":["b"]}}`
 	if err := json.Unmarshal(text, &got); err != nil || string(text) != want {
 		t.Fatalf("%s: json.Unmarshal(text, &got): got %v, want text %v and no error", text, err, want)
-	}
-
-	if machines, known := got.MachinesWithout("later"); !known || !slices.Equal(machines, []string{"b"}) {
-		t.Errorf("got %q, %t", machines, known)
-	}
-
-	for _, feature := range []string{FeaturePhases, "unknown"} {
-		if _, known := got.MachinesWithout(feature); known {
-			t.Errorf("the plane seems to know %s", feature)
-		}
 	}
 }

@@ -151,12 +151,6 @@ func (w DailyWindow) LabelValue() string {
 	return strings.NewReplacer(":", "", ",", ".", " ", ".").Replace(string(w))
 }
 
-// HasWeekdays reports whether the window needs FeatureWeekdays.
-func (w DailyWindow) HasWeekdays() bool {
-	s, err := w.parse()
-	return err == nil && s.weekdayMask != everyDay
-}
-
 // Check returns an error unless the window is valid or zero.
 func (w DailyWindow) Check() (err error) {
 	if !w.IsZero() {

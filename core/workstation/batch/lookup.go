@@ -67,7 +67,7 @@ func NewFinder(p *localstate.Plane, client *planeclient.Client, progress Printer
 }
 
 // CallerName returns the user name under which the plane stores the caller's orders. For a token, that is the token's
-// owner. An older plane does not reveal the owner, so CallerName then returns the token's name.
+// owner.
 func (f *Finder) CallerName(ctx context.Context) (string, error) {
 	if f.CachedCallerName != "" {
 		return f.CachedCallerName, nil
@@ -254,7 +254,7 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 	}
 
 	current, err := f.VerifyingClient.Orders(ctx, wire.OrderFilter{MachineID: machine, BatchID: ref.ID, Submitter: ref.Submitter})
-	if err != nil && fault.Of(err).ExitStatus != fault.Usage { // a plane without batches refuses the filter
+	if err != nil {
 		return exact, err
 	}
 

@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/lookup"
 )
@@ -17,17 +15,12 @@ import (
 type MachineFetcher func(ctx context.Context, id string) (wire.Machine, error)
 
 // NewMachineFetcher returns a fetcher for a command that polls the given machines. It is safe for concurrent use.
-func NewMachineFetcher(client *planeclient.Client, selection *fanout.Selection, machines []lookup.Machine) MachineFetcher {
+func NewMachineFetcher(client *planeclient.Client, machines []lookup.Machine) MachineFetcher {
 	if len(machines) <= 1 {
 		return client.Machine
 	}
 
-	cache := &machineCache{
-		client:           client,
-		fallbackSelector: selection.LabelSelector(),
-		refreshDelays:    backoff.Delays{First: FirstPollDelay, Limit: MaxPollDelay},
-	}
-
+	cache := &machineCache{client: client, refreshDelays: backoff.Delays{First: FirstPollDelay, Limit: MaxPollDelay}}
 	for _, m := range machines {
 		cache.ids = append(cache.ids, m.ID)
 	}
@@ -38,9 +31,8 @@ func NewMachineFetcher(client *planeclient.Client, selection *fanout.Selection, 
 // machineCache caches the records of the selected machines. It fetches them all in one request, so that waiting for a
 // thousand machines costs the plane no more than waiting for one. Calls within one interval share the response.
 type machineCache struct {
-	client           *planeclient.Client
-	fallbackSelector string
-	ids              []string
+	client *planeclient.Client
+	ids    []string
 
 	mu            sync.Mutex
 	refreshDelays backoff.Delays // how long each response is used
@@ -54,7 +46,7 @@ func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, er
 	defer c.mu.Unlock()
 
 	if !time.Now().Before(c.expiresAt) {
-		byID, err := c.fetchAll(ctx)
+		byID, err := c.client.ResolveMachines(ctx, c.ids)
 		if ctx.Err() != nil {
 			return wire.Machine{}, ctx.Err()
 		}
@@ -70,23 +62,5 @@ func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, er
 		return m, nil
 	}
 
-	return c.client.Machine(ctx, id) // not in the list: the machine was deleted or its labels changed
-}
-
-// fetchAll returns the selected machines, keyed by ID.
-func (c *machineCache) fetchAll(ctx context.Context) (map[string]wire.Machine, error) {
-	byID, err := c.client.ResolveMachines(ctx, c.ids)
-	if f := fault.Of(err); f == nil || f.Code != wire.CodeNotFound {
-		return byID, err
-	}
-
-	// Older planes do not support ResolveMachines, so list the machines instead. Filter only by label, because the
-	// other selectors depend on machine state, which changes while fleet waits.
-	list, err := c.client.Machines(ctx, wire.MachineFilter{LabelSelector: c.fallbackSelector})
-	byID = make(map[string]wire.Machine, len(list.Machines))
-	for _, m := range list.Machines {
-		byID[m.ID] = m
-	}
-
-	return byID, err
+	return c.client.Machine(ctx, id) // not in the list: the machine was deleted
 }

@@ -26,18 +26,5 @@ func RenameWarning(r *history.Release, m *history.Machine, former string) string
 			r.Name, former, m.Name)
 	}
 
-	v := r.AssignableVersions().Assign(m).LatestSelecting
-	if v == nil || v.OpenedBody == nil {
-		return ""
-	}
-
-	for name, id := range v.OpenedBody.MachineIDsByName {
-		if id == m.ID && name != m.Name {
-			return fmt.Sprintf(
-				"warning: %s was published for the name %s, so a sync by an older fleet would remove it from %s; upgrade fleet on every workstation",
-				r.Name, name, m.Name)
-		}
-	}
-
 	return ""
 }

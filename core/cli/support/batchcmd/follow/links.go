@@ -173,8 +173,7 @@ func awaitAgentConnected(ctx context.Context, agent *reach.Agent, isOnlySource b
 	return err
 }
 
-// RequestPickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
-// agent refuses the request.
+// RequestPickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started.
 func (l *SSHAccess) RequestPickUp(ctx context.Context, one *fanout.MachineCall, order string) (started bool, err error) {
 	agent, release, err := l.connect(l.withOptionalSSH(ctx, one, order), one)
 	if err != nil {
@@ -187,7 +186,7 @@ func (l *SSHAccess) RequestPickUp(ctx context.Context, one *fanout.MachineCall, 
 	return session != "", err
 }
 
-// PreventOrderStart tells the machine's agent never to start an order. An older agent refuses the request.
+// PreventOrderStart tells the machine's agent never to start an order.
 func (l *SSHAccess) PreventOrderStart(ctx context.Context, one *fanout.MachineCall, order string) error {
 	agent, release, err := l.connect(ctx, one)
 	if err != nil {
