@@ -92,7 +92,7 @@ func decodeNext[T any](in *jsonScanner, v *T) error {
 		return err
 	}
 	*v = *new(T) // the caller may still hold the maps and slices of the previous row
-	return json.Unmarshal(text, v)
+	return unmarshalRow(text, v)
 }
 
 // readFieldName reads a JSON object key and the colon after it.

@@ -120,6 +120,7 @@ func FuzzRows(f *testing.F) {
 		head + `"machines":[{"id":"` + oneID + `"},{"id":"` + otherID + `"}]}`, head + `"machines":null}`, head + `"machines":{}}`, head + `"machines":[1]}`,
 		head + `"machines":[{}],"machines":[{}]}`, `{"machines":[{}],` + head[1:] + `"x":1}`, `[]`, `{}`, head, head + `"machines":[{}`, "",
 		head + `"machines" : [ {"name":"\\\"]},"} , {} ] }`, head + `"machines":[{},]}`, head + `"machines":[{]]}`, head + `null:1}`, head + `"machines":nul}`,
+		head + `"machines":[{"NAME":"a","owner":"b","owner":"\ud800` + "\xff" + `","labels":{"a":"1"},"labels":{"b":null},"agent":null,"last_check":null}]}`,
 	} {
 		f.Add([]byte(s))
 	}

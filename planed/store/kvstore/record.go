@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	jsonv1 "github.com/go-json-experiment/json/v1"
+
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
@@ -101,7 +103,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 // DecodeMachine reads what EncodeMachine wrote.
 func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	var rec machineRecord
-	if err := json.Unmarshal(b, &rec); err != nil {
+	if err := jsonv1.Unmarshal(b, &rec); err != nil { // like encoding/json, but faster
 		return nil, 0, fmt.Errorf("cannot read the record of %s: %s", id, err)
 	}
 
@@ -153,7 +155,7 @@ func mustJSON(v any) []byte {
 // DecodeAuditEntry decodes a stored audit entry.
 func DecodeAuditEntry(b []byte) (wire.AuditEntry, error) {
 	var e wire.AuditEntry
-	if err := json.Unmarshal(b, &e); err != nil {
+	if err := jsonv1.Unmarshal(b, &e); err != nil {
 		return e, fmt.Errorf("cannot read an audit entry: %s", err)
 	}
 	return e, nil
