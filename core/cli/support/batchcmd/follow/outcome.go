@@ -44,7 +44,8 @@ func unsignedResultError(o wire.OrderRecord) error {
 		WithSteps(
 			localstate.PullStep,
 			remedy.Fix("the plane may be compromised"),
-			remedy.Inspect("if the agent was rolled back or reinstalled, connect to it once", "sessions", name),
+			remedy.Fix("if the agent was rolled back to a version that cannot sign", "update", name, "--or-order"),
+			remedy.Inspect("if the agent was reinstalled, connect to it once", "sessions", name),
 			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS", "host", "audience", name, "ADDRESS").
 				WithPlaceholder(),
 		)
