@@ -72,8 +72,8 @@ func (w *world) addLimitedKey() string {
 func (w *world) checkReleasedAgentWidensNoKey(h *lab.Host, key string) {
 	w.t.Helper()
 	w.fails(255, "refused (signer_unknown)", "order", "submit", "box", "--wait", "--sign-key", key, "--", "id")
-	w.fails(9, "too old for limited keys", "signers", "add", "box", "--key", key+".pub", "--allow", "id")
-	w.fails(9, "still has full access", "signers", "add", "box", "--orders-only")
+	w.fails(9, "fleet update", "signers", "add", "box", "--key", key+".pub", "--allow", "id")
+	w.fails(9, "fleet update", "signers", "add", "box", "--orders-only")
 	fingerprint := regexp.MustCompile(`SHA256:\S+`).FindString(w.sh(h, "dana", "cat "+dataGlob+"/limited-signers"))
 	w.must("fleet", "signers", "rm", "--all", "--key", fingerprint)
 	if left := w.sh(h, "dana", "cat "+dataGlob+"/limited-signers"); left != "" {

@@ -145,12 +145,12 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	case released.First:
 	case released.Second:
 		now.checkReleasedAgentWidensNoKey(h, job)
-		now.checkReleasedAgentFollowsTeam(h)
+		now.checkReleasedAgentFollowsTeam(h, 9, 9)
 	default:
 		now.must("fleet", "order", "submit", "box", "--wait", "--sign-key", job, "--", "true")
 		now.fails(255, "refused", "order", "submit", "box", "--wait", "--sign-key", job, "--", "id")
 		if release == released.Third { // TestTeamWorksAcrossVersions has the agents that verify lists
-			now.checkReleasedAgentFollowsTeam(h)
+			now.checkReleasedAgentFollowsTeam(h, 0, 8)
 		}
 	}
 

@@ -363,14 +363,15 @@ func (team *teamOfThree) hostileRepositoryChangesNothing() {
 	team.wantIraNowhere()
 }
 
-// checkReleasedAgentFollowsTeam needs the machine "box" with an agent that knows orders, but no teams.
-func (w *world) checkReleasedAgentFollowsTeam(h *lab.Host) {
+// checkReleasedAgentFollowsTeam needs the machine "box" with an agent that knows orders, but no teams. It takes the
+// exit codes of fleet team sync and fleet team rm, which fail for the oldest such agent although they change its keys.
+func (w *world) checkReleasedAgentFollowsTeam(h *lab.Host, syncExit, rmExit int) {
 	w.t.Helper()
 	key, public := w.newKey("colleague")
 	signers := "grep -F '" + strings.Fields(public)[1] + "' " + dataGlob + "/signers || true"
 	join := func() {
 		w.must("fleet", "team", "add", "mo", "--key", key+".pub")
-		w.must("fleet", "team", "sync")
+		w.fails(syncExit, "", "team", "sync")
 		if w.sh(h, "dana", signers) == "" {
 			w.t.Error("the released agent does not have the member's key")
 		}
@@ -378,7 +379,7 @@ func (w *world) checkReleasedAgentFollowsTeam(h *lab.Host) {
 	w.must("fleet", "team", "init", w.dir+"/team")
 	join()
 	w.must("fleet", "order", "submit", "box", "--wait", "--", "true") // the agent skips the lists that the order brings
-	w.fails(8, "too old to verify member lists: box", "team", "rm", "mo")
+	w.fails(rmExit, "too old to verify member lists: box", "team", "rm", "mo")
 	w.nothing(h, "dana", signers)
 
 	join()
