@@ -37,12 +37,12 @@ requires a selection if another ring has a later version, or is the only ring wh
 is failing.
 
 If the latest version is not good, fleet cancels its waiting orders and rolls back only the
-machines that may have started it. This requires an upgraded team. Running the command again
+machines that may have started it. Running the command again
 then goes back one more version, so fleet asks for confirmation on a terminal and warns in a
 script.
 
 The earlier version gets a new number, so machines run it again with its original files, pacing
-and window. In an upgraded team, each machine keeps its latest per-machine file (--each). Only
+and window. Each machine keeps its latest per-machine file (--each). Only
 --to can return to a version that was rolled back, so a second rollback does not undo the first.
 
 fleet never skips an undecided version, and skips a lost version only after a member has

@@ -45,7 +45,7 @@ promotion fails, the version stays good for its pilots. fleet refuses to promote
 health check is failing on all of its pilots, or was failing on the last pilot that had it.
 It also refuses machines that the version's author has no access to because of --on.
 
-This command requires an upgraded team and a member with full access. A job should instead
+This command requires a member with full access. A job should instead
 publish the version again with more machines selected. fleet follows the orders like fleet run,
 with the same output and exit codes.`,
 		MinArgs:    1,

@@ -25,7 +25,7 @@ in the depot, encrypted for the team, and queues the orders. Releases require a 
 team, even if you are its only member.
 
 Each machine should have the latest good version that selects it. Publishing a version to a few
-pilot machines therefore does not affect the others until you promote it. Such rings require an
+pilot machines therefore does not affect the others until you promote it. Releases require an
 upgraded team (fleet team upgrade).
 
 A version becomes good once its canaries report signed successes, or once one machine does if

@@ -58,12 +58,11 @@ removed. fleet does not wait for the machines. It also removes unneeded versions
 
 --again reinstalls a machine's version, without affecting other machines. With --each, the
 machine first gets its new per-machine file, which all versions use from then on. The result
-does not change whether the version is good. --again requires an upgraded team.
+does not change whether the version is good.
 
 --accept-gap forgets the versions, promotions and per-machine files that the depot has lost. A
 machine that has a lost version keeps it. Other machines get what remains in the depot; use
---dry-run to preview that. This flag requires an upgraded team; other teams use fleet run
---accept-gap.
+--dry-run to preview that.
 
 The command is safe to repeat and prints nothing if there is nothing to do, so it works well
 under cron. It signs orders, so the cron job needs the key of a member with full access.

@@ -184,11 +184,11 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	case v.CheckoutBehind && localstate.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's member list won a merge, run fleet team forget, and join again.\n")
 	case !v.CheckoutBehind && len(doc.IgnoredFiles) > 0:
-		c.Stdout.Printf("Update your copy of the directory. To write the entries that this workstation has accepted, run: fleet team save --all\n")
+		c.Stdout.Printf("Update your copy of the directory.\n")
 	}
 
 	if !v.Mode().HasChain() {
-		c.Stdout.Printf("Machines do not verify this team's member lists. An administrator can enable that with: fleet team upgrade\n")
+		c.Stdout.Printf("The team is read-only, and machines do not verify its member lists, until an administrator runs: fleet team upgrade\n")
 	}
 	if doc.UnstoredFiles > 0 {
 		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n",

@@ -19,7 +19,7 @@ func upgradeCommand(b installenv.Build) *command.Command {
 		Summary: "move an older team's directory to the depot (administrators only)",
 		Help: `fleet shows the members and entries that it will migrate and, on a terminal, asks for
 confirmation. It then rewrites the directory, and uploads it if the team has a built-in depot.
-Teams that keep using git also need the upgrade, for rings and for limits such as --on.
+Teams that keep using git also need the upgrade, for releases and for limits such as --on.
 
 Pull first, and push immediately afterwards. From then on, colleagues and CI jobs need this
 version of fleet; older versions report that they are too old. Machines do not need an update.

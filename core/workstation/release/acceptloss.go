@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/storage"
 )
@@ -30,7 +28,7 @@ func (s *Snapshot) AcceptLossSinceBackup(ctx context.Context, backupAt time.Time
 	accepted := false
 	for _, r := range s.releases {
 		switch missing := r.CheckNoBlockingGap(); {
-		case r.TeamSupportsRings && r.CheckExists() == nil:
+		case r.CheckExists() == nil:
 			if err := s.acceptGapsFrom(ctx, r, backupAt.UnixMilli()); err != nil {
 				return err
 			}
@@ -50,9 +48,6 @@ func (s *Snapshot) AcceptLossSinceBackup(ctx context.Context, backupAt time.Time
 // acceptAllGaps closes all gaps of a release. It writes an index even if this workstation sees no gap, because a job may know a
 // lost revision that nobody else has seen.
 func (s *Snapshot) acceptAllGaps(ctx context.Context, r *history.Release) error {
-	if !r.TeamSupportsRings {
-		return fault.Of(r.RequireRingSupport("fleet release sync --accept-gap")).WithSteps(remedy.Fix(history.RepublishHint))
-	}
 	if r.CheckExists() != nil {
 		s.client.Progress.Notef("The depot has no version of %s. If you mistyped the name, fleet release ls shows the correct one.", r.Name)
 	}

@@ -130,7 +130,6 @@ func TestSyncNamesMachinesThatItCannotHelp(t *testing.T) {
 		"an ordinary machine":     {needs: concerned},
 		"it moved, with an entry": {concerned, map[string]planner.EntryMove{m.ID: {FormerNameOrLabel: "site=x", NewEntry: planner.NamedEntry{Name: "site=y"}}}, ""},
 		"it moved, without one":   {concerned, map[string]planner.EntryMove{m.ID: {FormerNameOrLabel: "site=x"}}, "fleet release sync till --each DIR"},
-		"its agent is too old":    {needs: planner.SyncPlan{TooOldToLeave: []*history.Machine{m}}, want: "a still runs the health check"},
 		"no version is good":      {needs: planner.SyncPlan{NoGoodVersion: true}, want: "till has no good version"},
 	} {
 		s, printed := snapshotOf(historytest.NewRelease("v1 good"))

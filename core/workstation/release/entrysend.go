@@ -25,11 +25,6 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 	}
 
 	return func(to batch.EachReceiver) (each *wire.PerMachineFile, err error) {
-		if !r.TeamSupportsRings {
-			each, _, err = s.entrySetOf(r, v).SealedEntry(ctx, to)
-			return each, err
-		}
-
 		m := byName[to.Name]
 		var chosen string
 		number, err := planner.FindEntrySetNumber(r, v, to.Name, m, func(source *history.Revision, q planner.EntryQuery) error {

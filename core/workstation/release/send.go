@@ -74,9 +74,7 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 		request.About.IsCatchUp = !v.IsRemoval()
 	}
 
-	if r.TeamSupportsRings && r.PlaneSupportsRings {
-		request.About.Ring = d.RingForPlane()
-	}
+	request.About.Ring = d.RingForPlane()
 
 	if d.ExistingBatch != nil {
 		if err := s.targetExistingBatch(ctx, d, &request); err != nil {
@@ -98,9 +96,7 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	job.BasisByMachine = map[string]*wire.OrderBasis{}
 	for _, m := range d.Machines {
 		job.UsesLabelWindowByMachine[m.ID] = d.UsesLabelWindow(r, m)
-		if r.PlaneStoresOrderBasis {
-			job.BasisByMachine[m.ID] = d.OrderBasis(r, m)
-		}
+		job.BasisByMachine[m.ID] = d.OrderBasis(r, m)
 	}
 
 	job.Filter = d.OrderBody.Machines.PlaneFilter()

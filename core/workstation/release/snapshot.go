@@ -31,7 +31,7 @@ func requireTeamAndDepot(client *batch.Client) error {
 	case team == nil:
 		return fault.New(fault.Refused, "no_team", "releases require a team, even for a single user").
 			WithSteps(remedy.Fix("", "team", "init", "DIR").WithPlaceholder())
-	case !team.Mode().HasChain():
+	case !team.Mode().IsUpgraded():
 		return fault.New(fault.Refused, "team_not_upgraded", "releases require an upgraded team").WithSteps(remedy.Fix("", "team", "upgrade"))
 	case client.Depot == nil:
 		return fault.New(fault.Refused, "no_depot", "releases require a depot").WithSteps(remedy.Inspect("", "help", "depot"))

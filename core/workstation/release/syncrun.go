@@ -125,16 +125,10 @@ func (s *syncRun) fetchPlaneNamesAndLabels(ctx context.Context, machines []*hist
 	return byID, nil
 }
 
-// warnOfUnfixable tells the user about problems that a sync cannot fix, such as an agent that is too old or a missing
-// per-machine file.
+// warnOfUnfixable tells the user about problems that a sync cannot fix, such as a missing per-machine file.
 func (s *syncRun) warnOfUnfixable(moves map[string]planner.EntryMove) {
 	name := s.release.Name
 	notef := s.client.Progress.Notef
-	for _, m := range s.syncPlan.TooOldToLeave {
-		notef("fleet: %s still runs the health check for %s because its agent or the plane is too old; after updating, run: fleet release sync",
-			m.DisplayName(), name)
-	}
-
 	for _, m := range s.syncPlan.Machines {
 		if move, moved := moves[m.ID]; moved && move.NewEntry.Name == "" {
 			notef("fleet: warning: %s no longer has the name or label %s and needs a new per-machine file for %s; add it with: fleet release sync %[3]s --each DIR",

@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -41,45 +42,26 @@ func unchainedSession(t *testing.T, member seededKey) Deps {
 	return deps
 }
 
-func TestDistrustWithoutChainDropsLinksAndDepotOfKey(t *testing.T) { // R46
-	settings := teamdir.Settings{PlaneURL: "https://p.example", PlaneCAPin: "system", Depot: &teamdir.Depot{URL: "https://depot.example"}}
-	link := &teamdir.Link{Host: "web.example", Account: "ops", DataDir: "/d", RuntimeDir: "/r", ServiceScope: "user", ServiceManager: "systemd"}
-	for _, distrust := range []bool{false, true} {
-		member := newSeededKey(2)
-		deps := unchainedSession(t, member)
-		asMember := deps
-		asMember.SigningKey = member
-		editor, err := OpenSigningEditor(t.Context(), asMember)
-		must(t, err)
-		_, err = editor.WriteChanges(settings, []teamdir.Machine{{ID: wire.NewMachineID(), Name: "web", Link: link}})
-		must(t, editor.rereadAfterWrite(t.Context(), err))
-		editor.Close()
-
-		must(t, (&Removal{MemberName: "mo", Distrust: distrust}).RemoveFromList(t.Context(), deps, nil))
-		machines, err := deps.Dirs.AcceptedTeamMachines(deps.Plane.Team())
-		must(t, err)
-		if deps.Plane.Team().MemberList.Member("mo") != nil {
-			t.Errorf("distrust %t: mo is still a member", distrust)
-		}
-		if len(machines) != 1 || (machines[0].Link == nil) != distrust {
-			t.Errorf("distrust %t: got machines %+v", distrust, machines)
-		}
-		for _, change := range []localstate.TeamChange{localstate.DepotChange, {Kind: localstate.ChangePlane}} {
-			if got := deps.Plane.TeamChangeQueue().Has(change); got != distrust {
-				t.Errorf("distrust %t: %s change queued: %t", distrust, change.Kind, got)
-			}
+func TestTeamWithoutChainIsReadOnly(t *testing.T) { // R46
+	deps := unchainedSession(t, newSeededKey(2))
+	must(t, deps.Plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangePlane}))
+	before := teamdir.DirStamp(deps.Plane.Team().Dir)
+	for name, err := range map[string]error{
+		"add-key":       AddOwnKey(t.Context(), deps, signerOf("dana")),
+		"rm":            (&Removal{MemberName: "mo"}).RemoveFromList(t.Context(), deps, nil),
+		"rm --distrust": (&Removal{MemberName: "mo", Distrust: true}).RemoveFromList(t.Context(), deps, nil),
+		"save":          SavePendingChanges(t.Context(), deps),
+		"save --all":    RestoreAcceptedFiles(t.Context(), deps),
+	} {
+		if fault.CodeOf(err) != "team_not_upgraded" || !strings.Contains(fault.Of(err).Hint, "fleet team upgrade") {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
-}
 
-func TestOnlyAdministratorAddsOwnKeyToUnchainedList(t *testing.T) { // R46
-	member := newSeededKey(2)
-	deps := unchainedSession(t, member)
-	for name, key := range map[string]SigningKey{"dana": deps.SigningKey, "mo": member} {
-		deps.SigningKey = key
-		must(t, AddOwnKey(t.Context(), deps, signerOf(name)))
-		if _, added := deps.Plane.Team().KeyHolder(fp(name)); added == nil || (added.AddedWithFingerprint == "") != (name == "dana") {
-			t.Errorf("%s: got key %+v", name, added)
-		}
+	if teamdir.DirStamp(deps.Plane.Team().Dir) != before {
+		t.Error("the directory has changed")
+	}
+	if !deps.Plane.TeamChangeQueue().Has(localstate.TeamChange{Kind: localstate.ChangePlane}) {
+		t.Error("the unsaved change is lost")
 	}
 }

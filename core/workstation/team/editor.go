@@ -41,8 +41,16 @@ type Editor struct {
 const editLockTimeout = 2 * time.Minute
 
 // OpenSigningEditor locks and reads the team's directory for editing. It fails unless the user's key belongs to a full
-// member and it is clear which member list is current.
+// member, the team is writable, and it is clear which member list is current.
 func OpenSigningEditor(ctx context.Context, deps Deps) (*Editor, error) {
+	if err := deps.Plane.Team().Mode().RequireWritable(); err != nil {
+		return nil, err
+	}
+	return openEditorAsMember(ctx, deps)
+}
+
+// openEditorAsMember is like OpenSigningEditor, but also accepts a read-only team, for its upgrade.
+func openEditorAsMember(ctx context.Context, deps Deps) (*Editor, error) {
 	if deps.CheckBeforeSigning != nil {
 		if err := deps.CheckBeforeSigning(ctx); err != nil {
 			return nil, err
@@ -233,7 +241,7 @@ func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListRep
 		return err
 	}
 
-	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.AdoptedMachines) > 0 { // with --distrust and a chain, they were already listed for review
+	if trust && len(replaced.AdoptedMachines) > 0 { // with --distrust, they were already listed for review
 		adopted := joinMachineNames(replaced.AdoptedMachines)
 		if t.deps.FollowUpPrinter != nil {
 			adopted = phrase.CountWithNoun(len(replaced.AdoptedMachines), "machine", "machines")
@@ -249,16 +257,13 @@ func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListRep
 		t.deps.followUpPrinter().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
 	}
 
-	if v := &t.Accepted.View; v.Mode().HasChain() {
-		printWhoNeedsNewPin(t.deps.followUpPrinter(), &before, v, t.signingMember.Name)
-	}
-
+	printWhoNeedsNewPin(t.deps.followUpPrinter(), &before, &t.Accepted.View, t.signingMember.Name)
 	return nil
 }
 
 // checkListTookEffect returns an error unless the member list that the editor just wrote has taken effect.
 func checkListTookEffect(v *teamdir.View, written teamlist.Digest) error {
-	if !v.Mode().HasChain() || v.Chain.CurrentListPin == written {
+	if v.Chain.CurrentListPin == written {
 		return nil
 	}
 	return fault.New(fault.Refused, "team_invalid", "fleet wrote the new member list but cannot accept it, so the change has not taken effect").

@@ -32,10 +32,6 @@ func AddOwnKey(ctx context.Context, deps Deps, key wire.Signer) error {
 	case v.MemberList.IsFormerKey(key.Fingerprint):
 		return fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", key.Fingerprint).
 			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
-	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // put it in the member list itself, so that the new key is an administrator too
-		list := v.MemberList.Clone()
-		list.Member(name).Keys = append(list.Member(name).Keys, line)
-		return editor.ReplaceList(ctx, list)
 	}
 
 	err = editor.WriteKeyAddition(name, teamdir.KindKey, line)
@@ -43,12 +39,8 @@ func AddOwnKey(ctx context.Context, deps Deps, key wire.Signer) error {
 }
 
 // RemoveFromList writes the member list without the member or key. It does nothing if they were already removed. With
-// Distrust, in a team with a chain, it first shows what will be discarded, and stops if "agree" returns an error.
+// Distrust, it first shows what will be discarded, and stops if "agree" returns an error.
 func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() error) error {
-	if !r.StolenAt.IsZero() && !deps.Plane.Team().Mode().HasChain() {
-		return errSinceWithoutChain()
-	}
-
 	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
@@ -65,10 +57,8 @@ func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() er
 	case len(keys) == 0 && r.Distrust:
 		deps.Notef("fleet: these keys were already removed by an earlier member list, so --distrust has nothing to discard")
 	case len(keys) == 0:
-	case r.Distrust && editor.Accepted.View.Mode().HasChain():
-		err = r.confirmAndDistrust(ctx, editor, list.Roster, agree)
 	case r.Distrust:
-		err = editor.distrustUnchained(ctx, list)
+		err = r.confirmAndDistrust(ctx, editor, list.Roster, agree)
 	default:
 		err = editor.ReplaceList(ctx, list)
 	}
@@ -76,10 +66,9 @@ func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() er
 		return err
 	}
 
-	isReviewed := r.Distrust && editor.Accepted.View.Mode().HasChain() // if so, r.distrust already printed the keys
 	switch {
 	case deps.Quiet:
-	case deps.FollowUpPrinter != nil && isReviewed:
+	case deps.FollowUpPrinter != nil && r.Distrust: // confirmAndDistrust already printed the keys
 		deps.Notef("list %d removes %s of %s", list.SequenceNumber+1, phrase.CountWithNoun(len(keys), "key", "keys"), r.MemberName)
 	default:
 		deps.Notef("list %d removes these keys of %s: %s", list.SequenceNumber+1, r.MemberName, strings.Join(keys, ", "))

@@ -26,8 +26,6 @@ func (d *draft) proposeName(m *teamdir.Machine, link localstate.Link, audienceKe
 	case m.Name != "": // the entry keeps its name
 	case audienceKey.MachineName != "": // the user has named the machine when admitting it
 		d.userChosenNames[m.ID] = audienceKey.MachineName
-	case !v.Mode().HasChain(): // such a team cannot mark a name as unconfirmed
-		d.userChosenNames[m.ID] = link.MachineName
 	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses
 		d.userChosenNames[m.ID] = link.MachineName
 	case isNameOfHost(link.MachineName, link.Host): // the name comes from the SSH host that the user typed

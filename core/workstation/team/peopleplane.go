@@ -1,12 +1,10 @@
 package team
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -40,17 +38,11 @@ func loadAndPlanGrant(deps Deps, name string, persons []wire.Person, demote bool
 	return PlanLoginGrant(deps.Plane.Team(), machines, name, persons, demote)
 }
 
-func supportsAccessRequests(ctx context.Context, client *planeclient.Client) (bool, error) {
-	version, err := client.Version(ctx)
-	return slices.Contains(version.Features, wire.FeatureAccess), err
-}
-
 // GrantPlaneAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty
-// secret. If the plane is too old for that, or the team is not upgraded, a full member gets a plane invitation to redeem
-// instead.
+// secret. If the team is not upgraded, a full member gets a plane invitation to redeem instead.
 //
 // A member with only limited keys never gets a plane invitation, because it cannot carry the keys' limits. Such keys are
-// registered directly in any team, and GrantPlaneAccess fails if the plane is too old.
+// registered directly in any team.
 func GrantPlaneAccess(ctx context.Context, deps Deps, client *planeclient.Client, name string) (planeInvitation secret.Text, err error) {
 	persons, err := client.Persons(ctx)
 	if err != nil {
@@ -62,14 +54,9 @@ func GrantPlaneAccess(ctx context.Context, deps Deps, client *planeclient.Client
 		return secret.Text{}, err
 	}
 
-	limited := g.Request.Role == wire.RoleLimited
-	switch direct, err := supportsAccessRequests(ctx, client); {
-	case err != nil:
-		return secret.Text{}, err
-	case direct && (deps.Plane.Team().Mode().IsUpgraded() || limited):
+	switch {
+	case deps.Plane.Team().Mode().IsUpgraded(), g.Request.Role == wire.RoleLimited:
 		return secret.Text{}, g.apply(ctx, deps, client)
-	case limited:
-		return secret.Text{}, tooold.Plane("to let a limited key log in")
 	case g.Unlock:
 		return secret.Text{}, errUserLocked(g.PlaneUser)
 	}
@@ -101,10 +88,6 @@ func UpdatePlaneAccess(ctx context.Context, deps Deps, client *planeclient.Clien
 	}
 	if err != nil || g.Unlock {
 		return err
-	}
-
-	if direct, err := supportsAccessRequests(ctx, client); !direct {
-		return cmp.Or[error](err, tooold.Plane("for roles that follow the team's member list"))
 	}
 
 	return g.apply(ctx, deps, client)

@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -67,14 +66,6 @@ func removeKeyStep(text, member, fingerprint string) remedy.Step {
 
 // CheckPlaneAllows returns an error unless the plane will let the caller add the new key and remove the old key.
 func (r KeyReplacement) CheckPlaneAllows(ctx context.Context, deps Deps, client *planeclient.Client) error {
-	direct, err := supportsAccessRequests(ctx, client)
-	if err != nil {
-		return err
-	}
-	if !direct {
-		return tooold.Plane("to replace a key")
-	}
-
 	persons, err := client.Persons(ctx)
 	if err != nil {
 		return err

@@ -13,12 +13,11 @@ import (
 
 // RestoreAcceptedFiles writes back the accepted files that someone deleted, reverted or overwrote in the team's directory.
 func RestoreAcceptedFiles(ctx context.Context, deps Deps) error {
-	open := OpenSigningEditor
-	if deps.Plane.Team().Mode().HasChain() { // this workstation has the signed originals, so no signing key is needed
-		open = OpenEditor
+	if err := deps.Plane.Team().Mode().RequireWritable(); err != nil {
+		return err
 	}
 
-	editor, err := open(ctx, deps)
+	editor, err := OpenEditor(ctx, deps) // this workstation has the signed originals, so no signing key is needed
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 // It first prints the members and entries that the administrator is about to sign, and stops if "agree" returns an
 // error. If the team is already upgraded, it only finishes any interrupted cleanup.
 func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
-	editor, err := OpenSigningEditor(ctx, deps)
+	editor, err := openEditorAsMember(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,11 @@ func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
 
 	v := &editor.Accepted.View
 	if v.Settings == nil {
-		return fault.New(fault.Refused, "team_invalid", "the team's directory does not specify a plane").WithSteps(remedy.Fix("", "team", "save", "--all"))
+		step := remedy.Fix("", "team", "save", "--all")
+		if !v.Mode().HasChain() {
+			step = remedy.Fix("restore " + teamdir.SettingsFile + " from the directory's history")
+		}
+		return fault.New(fault.Refused, "team_invalid", "the team's directory does not specify a plane").WithSteps(step)
 	}
 	if deps.PrefersGit && v.Mode().InDepot() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the team's directory is already stored in the depot, and --git cannot undo that")

@@ -11,9 +11,9 @@ import (
 //
 //	mode       HasChain  IsUpgraded  InDepot  adds
 //	NoTeam     no        no          no
-//	Unchained  no        no          no       shared links, pins and encryption keys
-//	Chained    yes       no          no       member lists that machines verify, signed labels, releases, images
-//	Git        yes       yes         no       rings, finer limits on keys, and every new feature
+//	Unchained  no        no          no       shared links, pins and encryption keys, all read-only
+//	Chained    yes       no          no       member lists that machines verify, signed labels, images
+//	Git        yes       yes         no       releases, finer limits on keys, and every new feature
 //	BuiltIn    yes       yes         yes      the built-in depot distributes the directory instead of git
 //
 // Only older versions of fleet create Unchained and Chained teams. A new feature need not support them: it calls
@@ -66,6 +66,18 @@ func (m Mode) RequireUpgraded(feature string) error { return m.require(Git, feat
 
 // RequireChain is like RequireUpgraded, but also accepts a team in mode Chained.
 func (m Mode) RequireChain(feature string) error { return m.require(Chained, feature) }
+
+// RequireWritable returns an error for a team without a chain, which only fleet team upgrade can change.
+func (m Mode) RequireWritable() error {
+	if m != Unchained {
+		return nil
+	}
+	return fault.New(fault.Refused, "team_not_upgraded", "the team's directory has an old format, and is read-only until it is upgraded").
+		WithSteps(
+			remedy.Fix("", "team", "upgrade").AsAdmin(),
+			remedy.Fix("the upgrade vouches for every entry, so if a key was stolen, first remove it with --distrust, using version 0.1.0-3559"),
+		)
+}
 
 func (m Mode) require(least Mode, feature string) error {
 	switch {

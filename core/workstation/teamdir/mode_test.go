@@ -32,5 +32,8 @@ func TestModeDecidesFeatures(t *testing.T) {
 		if mode != test.mode || chain != test.chain || upgraded != test.upgraded {
 			t.Errorf("%s: got %d, %q and %q", name, mode, chain, upgraded)
 		}
+		if err := mode.RequireWritable(); (fault.CodeOf(err) == old) != (test.mode == Unchained) {
+			t.Errorf("%s: RequireWritable returned %v", name, err)
+		}
 	}
 }

@@ -39,9 +39,6 @@ var ErrInvalidList = errors.New("cannot change the member list")
 // The list is written last. No workstation accepts the other new files until it exists, so an interrupted call is safe
 // to repeat.
 func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (ListReplaceResult, error) {
-	if !w.Accepted.View.Mode().HasChain() {
-		return w.replaceUnchainedList(roster, trust)
-	}
 	return w.writeSuccessorList(roster, trust, w.Accepted.Chain.listsInForce.CurrentList)
 }
 

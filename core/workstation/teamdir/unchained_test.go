@@ -79,7 +79,9 @@ func machine(id, host string) Machine {
 	return Machine{ID: id, Name: "box", Link: &Link{Host: host, Account: "ops", DataDir: "/d", RuntimeDir: "/r", ServiceScope: "user", ServiceManager: "systemd"}}
 }
 
-func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, SigningKey: memoryKey{p}} }
+func (f *fixture) as(p person) unchainedWriter {
+	return unchainedWriter{Writer{Accepted: f.accepted, SigningKey: memoryKey{p}}}
+}
 
 func (f *fixture) read() {
 	f.t.Helper()
@@ -364,18 +366,24 @@ func TestDistrustKeepsLinkThatMemberHasChosen(t *testing.T) {
 	}
 }
 
-func TestRestoreGivesNewComputerLostEntries(t *testing.T) {
+func TestUpgradeGivesNewComputerLostEntries(t *testing.T) {
 	f := newFixture(t)
 	must(t, os.Remove(f.path(SettingsFile)))
 	must(t, f.as(f.stranger).writeMachine(machine(web, "evil.example")))
 	f.read()
-	if n, err := f.as(f.dana).RestoreMissing(); n != 2 || err != nil {
-		t.Fatalf("restored %d files: %v", n, err)
-	}
 
-	f.accepted = InitialAcceptedState(f.dana.fingerprint())
+	//lint:ignore SA1019 released programs accept only X25519 keys
+	identity, err := age.GenerateX25519Identity()
+	must(t, err)
+	w := f.as(f.dana)
+	w.WorkstationAgeKey = identity.Recipient().String()
+	must(t, w.Upgrade(teamlist.CarrierGit))
+	must(t, RemoveOldFormatFiles(f.dir))
+	f.read()
+
+	f.accepted = InitialAcceptedState(f.accepted.View.ListDigest)
 	f.wantProblem("")
-	if f.accepted.Settings == nil || f.accepted.Machines[web].Value.Link.Host != "web.example" {
+	if !f.accepted.View.Mode().IsUpgraded() || f.accepted.Settings == nil || f.accepted.Machines[web].Value.Link.Host != "web.example" {
 		t.Errorf("got %+v", f.accepted)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // Writer signs new files and adds them to the team's directory. It gives each change the next number after those in
 // Accepted, but does not update Accepted. So the caller must call ReadAndVerify again between two changes to the same
-// value, or both would get the same number.
+// value, or both would get the same number. Except for Upgrade, its methods need a team with a chain (see Mode.RequireWritable).
 type Writer struct {
 	Accepted   *AcceptedState
 	SigningKey teamlist.SigningKey
@@ -26,7 +26,7 @@ type Writer struct {
 	WorkstationAgeKey string
 	TeamKeys          []*depot.AgeKey
 	// BeforeWrite, if not nil, is called with each new file before the file is written to the directory. It is used to
-	// queue uploads (see Outbox.Add). It is not called for a team without a chain.
+	// queue uploads (see Outbox.Add).
 	BeforeWrite func(name string, f teamlist.SignedFile) error
 }
 
@@ -62,7 +62,7 @@ func (t dirWriter) writeList(s *teamlist.SignedList) error {
 // SettingsNeedAdmin reports whether changing the team's settings to s requires an administrator.
 func (a *AcceptedState) SettingsNeedAdmin(s Settings) bool {
 	c := change{Settings: new(diffSettings(a.settings(), s))}
-	return a.View.Mode().HasChain() && c.needsAdmin()
+	return c.needsAdmin()
 }
 
 func (a *AcceptedState) settings() Settings {
@@ -73,7 +73,7 @@ func (a *AcceptedState) settings() Settings {
 }
 
 // WriteChanges writes the settings and machines that differ from the accepted state, and returns how many entries changed.
-// For a team with a chain, they all go into one file with one signature.
+// They all go into one file with one signature.
 func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int, err error) {
 	was := w.Accepted
 	var c change
@@ -82,21 +82,16 @@ func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int
 		entries++
 	}
 
-	var changed []Machine
 	for _, m := range machines {
 		known, exists := was.Machines[m.ID]
 		if parts := diffMachine(known.Value, m); len(parts.ChangedParts) > 0 && (exists || !m.Deleted) {
 			c.Machines = append(c.Machines, parts)
-			changed = append(changed, m)
 			entries++
 		}
 	}
 
-	switch {
-	case entries == 0:
+	if entries == 0 {
 		return 0, nil
-	case !was.View.Mode().HasChain():
-		return entries, w.writeUnchainedEntries(c.Settings != nil, settings, changed)
 	}
 
 	c.Header = w.nextHeader()
@@ -138,14 +133,10 @@ func (w Writer) writeChange(c change) error {
 	return w.dirWriter().write(filepath.Join(sub, name), f)
 }
 
-// RestoreMissing writes back the accepted files that are missing from the directory, and returns their number. A team with a
-// chain keeps the signed originals, so nothing needs to be signed again.
+// RestoreMissing writes back the accepted files that are missing from the directory, and returns their number. The accepted
+// state has the signed originals, so nothing needs to be signed again.
 func (w Writer) RestoreMissing() (restored int, err error) {
 	a := w.Accepted
-	if !a.View.Mode().HasChain() {
-		return w.restoreUnchainedEntries()
-	}
-
 	w.BeforeWrite = nil // do not upload them: they may come from a git branch that the team never merged
 	for name := range a.LostFiles {
 		if err := w.dirWriter().write(name, a.Chain.SignedFilesByPath[name]); err != nil {
@@ -157,8 +148,7 @@ func (w Writer) RestoreMissing() (restored int, err error) {
 	return restored, nil
 }
 
-// AddLists writes the files that are valid member lists and not yet known, and returns how many it wrote. The team must
-// have a chain.
+// AddLists writes the files that are valid member lists and not yet known, and returns how many it wrote.
 func (w Writer) AddLists(files []teamlist.SignedFile) (added int, err error) {
 	chain := w.Accepted.Chain.listChain
 	known := chain.All()
@@ -179,30 +169,11 @@ func (w Writer) AddLists(files []teamlist.SignedFile) (added int, err error) {
 
 // WriteKeyAddition signs and writes an extra SSH key (KindKey) or a workstation's public age key (KindComputer) for a user.
 func (w Writer) WriteKeyAddition(person, kind, key string) error {
-	v := &w.Accepted.View
-	if !v.Mode().HasChain() {
-		return w.addUnchainedKey(person, kind, key)
-	}
-	f, err := teamlist.SignAddition(kind, key, v.Chain.CurrentListPin, w.SigningKey)
+	f, err := teamlist.SignAddition(kind, key, w.Accepted.View.Chain.CurrentListPin, w.SigningKey)
 	if err != nil {
 		return err
 	}
 	return w.dirWriter().write(additionFileName(person, f), f)
-}
-
-func signAndWrite[T document](w Writer, name string, value T) error {
-	content, err := encodeAndSign(value, w.SigningKey)
-	if err != nil {
-		return err
-	}
-	return writeLimited(w.Accepted.View.Dir, name, content, maxFileBytes)
-}
-
-func writeLimited(dir, name string, content []byte, limit int) error {
-	if len(content) > limit {
-		return fmt.Errorf("cannot write %s: it would be larger than %d bytes", filepath.Join(dir, name), limit)
-	}
-	return writeFile(dir, name, content)
 }
 
 func encodeAndSign[T document](value T, key teamlist.SigningKey) (teamlist.SignedFile, error) {

@@ -180,11 +180,7 @@ func (r *Release) CheckNoLaterGap(v *Revision) error {
 	if len(r.Gaps) == 0 || r.Gaps[0].RevisionNumber < r.OldestAssignableNumber() || (v != nil && v.Number > r.Gaps[0].RevisionNumber) {
 		return nil
 	}
-	missing := r.GapError(r.Gaps[0])
-	if r.TeamSupportsRings {
-		return missing
-	}
-	return missing.WithSteps(remedy.Fix("the lost version may have replaced the good version, so publish a new version"))
+	return r.GapError(r.Gaps[0])
 }
 
 // describeGap names a lost revision in a sentence.
@@ -196,16 +192,10 @@ func (r *Release) describeGap(g Gap) string {
 	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.versionName), signed)
 }
 
-// RepublishHint tells the user how to close a gap in a team that is not upgraded.
-const RepublishHint = "to republish a lost version, a member with full access must repeat its fleet run with --accept-gap, adding --each if its per-machine files have changed or their author has left"
-
 // GapError returns the error for a gap, with the commands that resolve it.
 func (r *Release) GapError(g Gap) *fault.Error {
 	signed := time.UnixMilli(g.RevisionNumber).Format(time.DateTime)
-	steps := []remedy.Step{remedy.Fix(RepublishHint)}
-	if r.TeamSupportsRings {
-		steps[0] = r.AcceptGapStep()
-	}
+	steps := []remedy.Step{r.AcceptGapStep()}
 	if g.batchWithOpenOrders != "" {
 		steps = append(steps, remedy.Remove("if nobody published that version", "order", "cancel", g.batchWithOpenOrders).
 			Destroying("that version's waiting orders"))

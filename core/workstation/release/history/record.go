@@ -51,12 +51,9 @@ func (v *Revision) hasJobVerdictWithResults() bool {
 }
 
 // RevisionsNeedingVerdict returns the revisions for which a member should store a verdict. Each verdict can cost a touch of a
-// security key, so an upgraded team skips a revision if all of these hold: its job has already stored a verdict, it is
+// security key, so fleet skips a revision if all of these hold: its job has already stored a verdict, it is
 // no longer in use (see RevisionsInUse), and it is either good or old enough to be pruned.
 func (r *Release) RevisionsNeedingVerdict() []*Revision {
-	if !r.TeamSupportsRings {
-		return r.RevisionsKeepingFiles(MinGoodKept)
-	}
 	inUse := r.RevisionsInUse()
 	return slices.DeleteFunc(r.VersionsAndPromotions(), func(v *Revision) bool {
 		isOld := len(r.Revisions) > KeptRevisions && v.Number <= r.Revisions[KeptRevisions].Number

@@ -22,10 +22,6 @@ type Release struct {
 	AuthorizedObjects          []Object // from keys that have had the right to write them
 	UnauthorizedObjects        []Object // from all other keys
 	Gaps                       []Gap    // the latest first
-	TeamSupportsRings          bool     // the team is upgraded
-	PlaneSupportsRings         bool     // see wire.FeatureRings
-	PlaneStoresOrderBasis      bool     // see wire.FeatureBases
-	PlaneSupportsMachineSwaps  bool     // see wire.FeatureSwaps
 	VersionsAbandonedUnhealthy []int64  // see wire.ReleaseReport
 	Rights                     Rights
 	TeamMachines               []*Machine // all of the team, sorted by name
@@ -316,10 +312,8 @@ func (r *Release) NewRevision(version, signer string, work *Body, now time.Time)
 		}
 	}
 
-	if r.TeamSupportsRings {
-		v.UsesRings = true
-		v.PreviousNumber = r.LastNumber()
-	}
+	v.UsesRings = true
+	v.PreviousNumber = r.LastNumber()
 
 	v.MaxFailed = work.Pacing.MaxFailed
 	work.Work.Release = new(v.Mark())

@@ -44,9 +44,9 @@ func (r *Release) installedOrFrozenRevisions() (list []*Revision) {
 
 // PlusInstalledRevisions returns "needed" plus the revisions from installedOrFrozenRevisions. The depot must keep their
 // files too: the next version's patch is made from the installed files, and rolling back a hotfix returns to the version
-// that it replaced. For a team that is not upgraded, or a removed release, it adds nothing.
+// that it replaced. For a removed release, it adds nothing.
 func (r *Release) PlusInstalledRevisions(needed []*Revision) []*Revision {
-	if !r.TeamSupportsRings || !r.Exists() {
+	if !r.Exists() {
 		return needed
 	}
 	numbers := map[int64]bool{}
@@ -85,7 +85,7 @@ func (r *Release) RevisionsKeepingFiles(good int) []*Revision {
 	for _, m := range r.TeamMachines {
 		a := all.Assign(m)
 		kept[a.LatestSelecting] = true
-		if r.TeamSupportsRings && a.Target != nil { // the machine may have come from another ring
+		if a.Target != nil { // the machine may have come from another ring
 			kept[Find(versions, func(earlier *Revision) bool { return a.Target.canRollBackTo(earlier) && earlier.Selects(m) })] = true
 		}
 		for _, o := range slices.Concat(m.Report.Orders, m.Report.RepeatInstallOrders) {
@@ -134,7 +134,7 @@ func (r *Release) EntrySetsToKeep(withFiles []*Revision) map[int64]bool {
 		}
 	}
 
-	if !r.TeamSupportsRings || !r.Exists() {
+	if !r.Exists() {
 		return sets
 	}
 
@@ -170,8 +170,7 @@ func (r *Release) EntrySetsToKeep(withFiles []*Revision) map[int64]bool {
 	return sets
 }
 
-// RevisionsKeepingDocuments returns the revisions whose documents pruning must keep in an upgraded team, given those that keep
-// their files.
+// RevisionsKeepingDocuments returns the revisions whose documents pruning must keep, given those that keep their files.
 func (r *Release) RevisionsKeepingDocuments(withFiles []*Revision) (revisions []*Revision) {
 	sets := r.EntrySetsToKeep(withFiles)
 	withFiles = r.PlusInstalledRevisions(withFiles)
@@ -277,8 +276,8 @@ type PrunePlan struct {
 	NeedsSignedIndex         bool // documents will be removed, so an index must record that first
 }
 
-// PlanPruning decides what stays in the depot, keeping the files of up to "good" good versions. In an upgraded team,
-// only a member removes documents, because that requires an index, which a job cannot sign.
+// PlanPruning decides what stays in the depot, keeping the files of up to "good" good versions. Only a
+// member removes documents, because that requires an index, which a job cannot sign.
 //
 // "allowed" is false if nothing may be pruned, because the earlier versions may be needed again. That is so if the
 // release has a gap, or if the revision that retired them (see OldestAssignableNumber) is not certain to be valid.
@@ -291,7 +290,7 @@ func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed boo
 
 	p.KeepFiles = r.RevisionsKeepingFiles(good)
 	p.KeepDocuments = p.KeepFiles
-	if r.TeamSupportsRings && r.Exists() {
+	if r.Exists() {
 		p.KeepDocuments = r.RevisionsKeepingDocuments(p.KeepFiles)
 		p.NeedsSignedIndex = byMember && len(r.Revisions)-len(p.KeepDocuments) >= RevisionsPerIndex
 		if !p.NeedsSignedIndex {
@@ -304,7 +303,7 @@ func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed boo
 
 // GoodVersionsToKeep returns how many good versions keep their files. The depot's usage can be nil.
 func (r *Release) GoodVersionsToKeep(usage *depot.Usage) int {
-	if r.TeamSupportsRings && !r.IsLowOnSpace(usage) {
+	if !r.IsLowOnSpace(usage) {
 		return MaxGoodKept
 	}
 	return MinGoodKept
@@ -313,5 +312,5 @@ func (r *Release) GoodVersionsToKeep(usage *depot.Usage) int {
 // IsDueForPruning reports whether the release has so many revisions that it may be worth signing an index to prune
 // them.
 func (r *Release) IsDueForPruning() bool {
-	return r.TeamSupportsRings && r.HasNoBlockingGap() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
+	return r.HasNoBlockingGap() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
 }

@@ -139,11 +139,12 @@ func TestDeadMachineKeepsOnlyItsOwnEntries(t *testing.T) { // R53
 
 func TestWhichVersionsKeepFiles(t *testing.T) { // R53
 	question := func(r *history.Release) []int64 { return numbers(r.RevisionsKeepingFiles(0)) }
+	noMachines := func(r *history.Release) { r.TeamMachines = nil }
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk,ring=beta;v3 good role=kiosk;v4 good role=kiosk", question, map[string]row{
 		"the last two":                    want("[4 3]"),
 		"a failure is no rollback target": want("[4 2 1]", state(3, history.Failed)),
-		"only rings keep that of a pilot": want("[4 1]", state(3, history.Failed), oldTeam),
-		"an old version is for all rings": want("[4 2]", state(3, history.Failed), oldTeam, withoutRings(2)),
+		"only a pilot keeps its target":   want("[4 1]", state(3, history.Failed), noMachines),
+		"an old version is for all rings": want("[4 2]", state(3, history.Failed), noMachines, withoutRings(2)),
 		"each machine has its own":        want("[4 2 1]", state(3, history.Failed), selects(4, "")),
 		"an open order":                   want("[4 3 1]", ordered(1)),
 		"other orders":                    want("[4 3]", ordered(1, expired), ordered(1, ofNoRelease), ordered(1, ofOtherRelease)),
@@ -169,7 +170,6 @@ func TestWhichSetsStay(t *testing.T) { // R53
 		question, map[string]row{
 			"those of each ring, and later ones": want("[2 3 5 6]"),
 			"a failed ring":                      want("[5 6]", state(2, history.Failed)),
-			"an old team":                        want("[5]", oldTeam),
 			"a removed release":                  want("[5]", removal(6)),
 			"an old version without entries":     want("[5 6]", withoutRings(2), edit(2, func(v *history.Revision) { v.EntriesRevision = 0 })),
 		})
@@ -192,7 +192,6 @@ func TestWhenDocumentsGo(t *testing.T) { // R53
 		"an accepted loss":                     want("true 41 52 true", edit(1, func(v *history.Revision) { v.AcceptedLostNumbers = []int64{9} })),
 		"the end of earlier versions":          want("true 41 52 true", edit(2, func(v *history.Revision) { v.KeepsOnlySelected = true })),
 		"the rollback of an installed version": want("true 42 52 true", has(1), edit(2, func(v *history.Revision) { v.TakesBackNumber = 1 })),
-		"an old team":                          want("true 2 2 false", oldTeam),
 		"a removed release":                    want("true 1 1 true", removal(52)),
 		"a gap":                                want("false 0 0 false", gap(99)),
 		"a narrowed key has ended the rings":   want("false 0 0 true", edit(2, func(v *history.Revision) { v.KeepsOnlySelected = true }), signedBy(2, "demoted")),

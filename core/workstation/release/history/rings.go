@@ -4,10 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"slices"
-
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/fault/tooold"
 )
 
 // This file implements the main rule of releases: each machine should run the latest good version that selects it.
@@ -174,18 +170,6 @@ func (r *Release) ringKey(v *Revision) string {
 
 // Selection returns the selection that a version was published for. v.OpenedBody must not be nil.
 func (v *Revision) Selection() Selection { return v.OpenedBody.Machines }
-
-// RequireRingSupport returns an error unless the team is upgraded and the plane supports rings. "what" names the command or
-// flag that needs them.
-func (r *Release) RequireRingSupport(what string) error {
-	switch {
-	case !r.TeamSupportsRings:
-		return fault.New(fault.Refused, "team_not_upgraded", "%s requires an upgraded team", what).WithSteps(remedy.Fix("", "team", "upgrade"))
-	case !r.PlaneSupportsRings:
-		return tooold.Plane("for " + what)
-	}
-	return nil
-}
 
 // MachinesLacking returns the machines that lack a version, except for those that should have a later one.
 func (r *Release) MachinesLacking(v *Revision, machines []*Machine) []*Machine {

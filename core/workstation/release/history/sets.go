@@ -13,10 +13,6 @@ import (
 // yet.
 func (r *Release) EntrySourceRevisions(v *Revision, m *Machine) []*Revision {
 	sources := []*Revision{v}
-	if !r.TeamSupportsRings {
-		return sources
-	}
-
 	var has wire.MachineRelease
 	if m != nil {
 		has = m.InstalledVersion(r.Name)

@@ -95,8 +95,6 @@ func gap(number int64) change {
 	return func(r *history.Release) { r.Gaps = []history.Gap{{RevisionNumber: number}} }
 }
 
-func oldTeam(r *history.Release) { r.TeamSupportsRings = false }
-
 func labelled(key, value string) change {
 	return func(r *history.Release) { stable(r).Labels[key] = value }
 }

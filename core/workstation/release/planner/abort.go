@@ -56,7 +56,7 @@ func canRollBackByAborting(r *history.Release, rollback Rollback) bool {
 	bad := rollback.From
 	mayHaveBeenGood := bad.CanariesSucceeded || bad.Batch == nil
 	switch {
-	case !r.TeamSupportsRings, !r.PlaneSupportsRings, bad.OpenedBody == nil: // the rollback cannot select single machines
+	case bad.OpenedBody == nil: // the rollback cannot select single machines
 		return false
 	case bad.TakesBackNumber != 0, bad.AbortsNumber != 0: // the command repeats an unfinished rollback
 		return false

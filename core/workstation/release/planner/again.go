@@ -15,7 +15,7 @@ import (
 // anything. It is accepted only if "newEntries" is set (--each), and then gets its new per-machine file with the next
 // version.
 func ChooseReinstalls(r *history.Release, typed history.Selection, newEntries bool) (chosen []MachineState, _ error) {
-	if err := cmp.Or(r.RequireRingSupport("--again"), r.CheckNoBlockingGap()); err != nil {
+	if err := r.CheckNoBlockingGap(); err != nil {
 		return nil, err
 	}
 

@@ -81,7 +81,7 @@ func chooseRollbackUnchecked(r *history.Release, typed *history.Selection) (Roll
 	}
 
 	var err error
-	hasRing := r.TeamSupportsRings && rollback.From.OpenedBody != nil
+	hasRing := rollback.From.OpenedBody != nil
 	if typed != nil {
 		hasRing = true
 		rollback.TypedSelection = *typed
@@ -139,10 +139,6 @@ func defaultRollbackSelection(r *history.Release, v *history.Revision) history.S
 // must be the same for all the machines. It also returns the selection restricted to the release's rings, so that a
 // rollback never adds a machine to the release.
 func resolveRollbackSelection(r *history.Release, typed history.Selection) (from *history.Revision, _ history.Selection, _ error) {
-	if err := r.RequireRingSupport("a selection for fleet release back"); err != nil {
-		return nil, typed, err
-	}
-
 	chosen, err := typed.SelectStrict(r.TeamMachines)
 	if err != nil {
 		return nil, typed, err

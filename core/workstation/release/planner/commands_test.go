@@ -380,7 +380,7 @@ func (tm *team) changeMachines(c command) {
 				m.Report.HasReleases[i].Unhealthy = c.verb == "crash"
 			}
 		case "readmit":
-			m.Report = wire.ReleaseMachine{SupportsRings: true, FormerReleases: m.Report.HasReleases}
+			m.Report = wire.ReleaseMachine{FormerReleases: m.Report.HasReleases}
 		case "recreate": // after a restore, before the machine's first check-in
 			m.Report = wire.ReleaseMachine{Presence: wire.Never, AdmittedAt: wire.Time{Time: time.Unix(0, 0)}}
 		case "never-seen":
@@ -396,15 +396,8 @@ func (tm *team) changeMachines(c command) {
 			m.Report.Orders = append(m.Report.Orders, wire.OrderRecord{State: wire.OrderWaiting, Release: &wire.ReleaseMark{Name: "base", Number: 99}})
 		case "no-entry-number":
 			m.Report.HasReleases[0].EachEntryNumber = 0
-		case "old-agent":
-			m.Report.SupportsRings = false
-		case "old-plane":
-			tm.r.PlaneSupportsRings, tm.r.PlaneStoresOrderBasis = false, false
-			tm.r.PlaneSupportsMachineSwaps = false
 		case "left-failing":
 			tm.r.VersionsAbandonedUnhealthy = append(tm.r.VersionsAbandonedUnhealthy, tm.revision(c.flags["version"]).Number)
-		case "old-team":
-			tm.r.TeamSupportsRings = false
 		case "no-basis":
 			eachOrder(m, func(o *wire.OrderRecord) { o.ReleaseBasis = nil })
 		case "waits":

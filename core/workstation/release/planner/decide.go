@@ -185,7 +185,7 @@ func (p *Planner) hotfixNeedingNewOrder(m MachineState) *history.Revision {
 // for the update. It returns nil if no update is delayed, or if the installed version cannot be installed again.
 func (p *Planner) versionKeptWhileDelayed(m MachineState) *history.Revision {
 	isBehind := m.Target != nil && m.Target.OpenedBody != nil && p.release.InstalledOrFormerVersion(m.Machine).Number < m.Target.Mark().Number
-	if !isBehind || !m.Report.SupportsRings {
+	if !isBehind {
 		return nil
 	}
 
@@ -228,8 +228,7 @@ func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Act
 		return ActionInstall, ReplacedEntry
 	case mayRepair && m.InstalledVersion.HealthCheckStopped:
 		return ActionRenewCheck, CheckStopped
-	case p.AdoptedVersions[m.InstalledVersion.Number] && installed.HasHealthCheck() && m.Report.SupportsRings:
-		// An older agent does not track who wrote a check.
+	case p.AdoptedVersions[m.InstalledVersion.Number] && installed.HasHealthCheck():
 		return ActionRenewCheck, OtherAuthor
 	}
 

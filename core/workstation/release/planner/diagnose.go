@@ -6,7 +6,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/phrase"
@@ -53,23 +52,12 @@ func AddSyncObstacles(r *history.Release, sets EntrySets, sum *Summary) {
 			shown.Why = "ran the later version " + phrase.Sanitize(r.ApplicableFormerVersion(m.Machine).Version) + " under its former ID"
 		case needsFrozenVersion && r.FrozenVersion(m.Machine) == nil && !shown.OrderOnItsWay:
 			shown.SyncObstacle = errFrozenWithoutVersion(r, m.Machine)
-		case isTooOldForNewEntry(r, m) && !shown.OrderOnItsWay:
-			shown.SyncObstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))
 		case m.Target == nil, m.Target.OpenedBody == nil, shown.RemedyKind == RemedyEach:
 		case shown.RemedyKind == RemedySync, shown.RemedyKind == RemedyFailed, r.HasAcceptedLossAfter(m.Target):
 			// A restore can lose a per-machine file that was added later.
 			shown.SyncObstacle = fault.Of(syncObstacle(r, sets, m))
 		}
 	}
-}
-
-// isTooOldForNewEntry reports whether a machine needs a different per-machine file after a change of name or label, but cannot
-// get it because its agent is too old to reinstall the current version.
-func isTooOldForNewEntry(r *history.Release, m MachineState) bool {
-	isCopy := func(v *history.Revision) bool {
-		return v.CopiedFromSet != 0 && v.Number > m.InstalledVersion.Number && v.Selects(m.Machine)
-	}
-	return !m.Report.SupportsRings && m.isUpToDate() && slices.ContainsFunc(r.Revisions, isCopy)
 }
 
 func errFrozenWithoutVersion(r *history.Release, m *history.Machine) *fault.Error {
@@ -112,7 +100,7 @@ func syncObstacle(r *history.Release, sets EntrySets, m MachineState) error {
 func (p *Planner) machinesToCancelOrRemove() []string {
 	return history.NamesOf(history.Filter(p.release.TeamMachines, func(m *history.Machine) bool {
 		return slices.ContainsFunc(p.Decide(m), func(d Decision) bool {
-			return d.Action == ActionCancelOrder || (d.Action == ActionLeave && supportsLeavingRelease(p.release, m))
+			return d.Action == ActionCancelOrder || d.Action == ActionLeave
 		})
 	}))
 }

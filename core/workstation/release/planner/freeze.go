@@ -151,7 +151,7 @@ func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
 	if held := names(func(m *history.Machine) bool {
 		return !d.isExemptFromHealthHold(m) && !d.predecessorRanVersion[m.ID]
-	}); held != "" && r.PlaneStoresOrderBasis {
+	}); held != "" {
 		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet overview"
 	}
 

@@ -65,7 +65,7 @@ func predecessorVersionsByName(r *history.Release) map[string][]int64 {
 // See wire.OrderBasis.InheritedVersion.
 func (p *Planner) replacesMachineThatRan(m *history.Machine, v *history.Revision) bool {
 	_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
-	if !p.release.PlaneSupportsMachineSwaps || isUnconfirmed || m.InstalledVersion(p.release.Name).Number != 0 {
+	if isUnconfirmed || m.InstalledVersion(p.release.Name).Number != 0 {
 		return false
 	}
 	if v == nil || !history.IsGood(v) {
@@ -114,7 +114,7 @@ func findHaltedVersions(r *history.Release) (halts []HaltedVersion) {
 	for _, v := range r.Revisions {
 		if names := waiting[v]; names != nil {
 			halts = append(halts, HaltedVersion{v.Version, names,
-				cmp.Or(rollbackHintFor(r, v), rollbackHintByName(r, names...)), r.TeamSupportsRings && history.IsGood(v)})
+				cmp.Or(rollbackHintFor(r, v), rollbackHintByName(r, names...)), history.IsGood(v)})
 		}
 	}
 

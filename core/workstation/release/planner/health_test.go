@@ -13,11 +13,11 @@ func TestUnhealthyVersionStopsSpreading(t *testing.T) { // R53
 		"a later machine is":     {"install; crash c; label d; sync", "d v2"},
 		"none is": {"crash b; expired c; sync",
 			"warning: till=v2 failed its health check, and no machine passes it, so the orders of c wait; to see what to do, run: fleet overview; c v2"},
-		"a replaced machine does not count": {"label b replaced-by=d; old-plane; expired c; sync",
-			"warning: till=v2 failed its health check, and no machine passes it; c v2"},
+		"a replaced machine does not count": {"label b replaced-by=d; expired c; sync",
+			"warning: till=v2 failed its health check, and no machine passes it, so the orders of c wait; to see what to do, run: fleet overview; c v2"},
 		"a named machine passes": {"crash b; again c",
 			"c loses v2 (asked); warning: till=v2 failed its health check, and no machine passes it; c v2"},
-		"a repair does not wait": {"crash b; old-agent a; expired c; again site=y",
+		"a repair does not wait": {"crash b; expired c; again site=y",
 			"c v1; warning: till=v2 failed its health check, and no machine passes it, so the orders of c wait; to see what to do, run: fleet overview; c v2"},
 		"nor does that of the version": {"crash b; again a", "a v2"},
 		"it needs attention":           {"waits c --for=version_unhealthy; ls", "a: again; v2 halts [c], back [till -l role=kiosk]"},
@@ -47,7 +47,6 @@ func TestReplacementPassesOnlyItsHealthHold(t *testing.T) { // R53
 			"[a]"},
 		"its order outlives the old one": {"crash; swap a; sync; delete old-a; expired a; sync", "[a]"},
 		"its next version":               {"swap a; sync; install; publish v2; install b; crash b; expired a; sync", "[]"},
-		"an older plane":                 {"crash; swap a; old-plane; sync", "[]"},
 	})
 
 	stories{

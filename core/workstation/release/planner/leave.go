@@ -11,9 +11,9 @@ import (
 
 // versionsDecidingMembership returns the versions that decide which machines belong to the release. A machine that none of them
 // selects must leave it. If fleet cannot be sure of those versions, because the release has a gap or is unreadable, it
-// returns nil, and no machine leaves. The same applies to a team that is not upgraded.
+// returns nil, and no machine leaves.
 func versionsDecidingMembership(r *history.Release) history.AssignableVersions {
-	if !r.TeamSupportsRings || !r.HasNoBlockingGap() || checkReadable(r.AssignableVersions()) != nil {
+	if !r.HasNoBlockingGap() || checkReadable(r.AssignableVersions()) != nil {
 		return nil
 	}
 	if floor := r.Revision(r.OldestAssignableNumber()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.TrustFull) {
@@ -66,10 +66,6 @@ func (p *Planner) mustLeaveRelease(m *history.Machine) bool {
 		removes := history.IsOrderOf(o, p.release.Name) && o.Release.IsRemoval()
 		return removes && (releasestate.IsOrderOpen(&o) || (releasestate.NeedsManualRetry(&o) && !p.RetryFailed))
 	})
-}
-
-func supportsLeavingRelease(r *history.Release, m *history.Machine) bool {
-	return m.Report.SupportsRings && r.PlaneSupportsRings
 }
 
 // MachinesDroppedByOnlyFlag returns the IDs of the machines that a good version with --only takes out of the release. v can be nil.

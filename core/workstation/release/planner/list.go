@@ -301,10 +301,8 @@ func (p *Planner) remedyFor(m MachineState) string {
 		return ""
 	case m.State == releasestate.Ahead && m.InstalledVersion.Version == m.Target.Version: // a former pilot that has gone back
 		return ""
-	case m.State == releasestate.Unhealthy && r.TeamSupportsRings && m.Report.SupportsRings:
-		return RemedyAgain
 	case m.State == releasestate.Unhealthy:
-		return ""
+		return RemedyAgain
 	}
 
 	return RemedyBack
@@ -314,9 +312,6 @@ func (p *Planner) remedyFor(m MachineState) string {
 func rollbackArgs(r *history.Release, machine string) []string {
 	if _, err := ChooseRollback(r, &history.Selection{Names: []string{machine}}); err == nil {
 		return []string{r.Name, machine}
-	}
-	if _, err := ChooseRollback(r, nil); err == nil && !r.TeamSupportsRings {
-		return []string{r.Name}
 	}
 	return nil
 }

@@ -45,9 +45,8 @@ func MachineStates(r *history.Release) (machines []MachineState, _ error) {
 			continue
 		}
 		isTried := a.LatestSelecting.State == history.Unproven || noGood
-		awaitsFirst := isTried && (r.TeamSupportsRings || a.LatestSelecting == r.LatestVersionChange())
-		hasBadVersion := r.TeamSupportsRings && m.InstalledVersion(r.Name).Number != 0
-		if a.Target != nil || awaitsFirst || hasBadVersion {
+		hasBadVersion := m.InstalledVersion(r.Name).Number != 0
+		if a.Target != nil || isTried || hasBadVersion {
 			machines = append(machines, stateOf(r, m, a))
 		}
 	}

@@ -34,7 +34,7 @@ func (m EntryMove) isRename(machine *history.Machine) bool {
 // per-machine file.
 func FindEntryMoves(r *history.Release, req SyncRequest, sets EntrySets) (map[string]EntryMove, error) {
 	moves := map[string]EntryMove{}
-	if !r.TeamSupportsRings || !r.HasNoBlockingGap() {
+	if !r.HasNoBlockingGap() {
 		return moves, nil
 	}
 
@@ -255,7 +255,7 @@ func NewEntryReplacement(r *history.Release, machines []MachineState, archives m
 func needsReplacementEntry(r *history.Release, m *history.Machine) bool {
 	has := m.InstalledVersion(r.Name)
 	installed := r.Revision(has.Number)
-	return m.Report.SupportsRings && installed != nil && installed.EntriesRevision != 0 &&
+	return installed != nil && installed.EntriesRevision != 0 &&
 		wasEntryReplaced(r, m, max(has.EachEntryNumber, installed.EntriesRevision))
 }
 

@@ -29,9 +29,8 @@ func TestMachineGetsOnlyCurrentSecret(t *testing.T) { // R53
 		"a failed rotation is not repeated": {"again a --each=a:a2; fail a; publish v2; sync", ""},
 		"a frozen machine lacks its entry": {"label a fleet.freeze=all; again a --each=a:a2 --cut=copies; ls a",
 			"behind, target v1, is missing its new per-machine file"},
-		"an old agent reports no entry": {"again a --each=a:a2 --cut=copies; old-agent a; ls", ""},
-		"a retired label":               {"publish v2 --each=site=x:x2; install; publish v3; install; label a site=y; sync", ""},
-		"also after a rollback":         {"publish v2 --each=site=x:x2; install; back; install; label a site=y; sync", ""},
+		"a retired label":       {"publish v2 --each=site=x:x2; install; publish v3; install; label a site=y; sync", ""},
+		"also after a rollback": {"publish v2 --each=site=x:x2; install; back; install; label a site=y; sync", ""},
 		"and beside a pilot with the same set": {"publish v2 --each=site=x:x2; install b; back; publish v3 a; label b site=y; sync b",
 			"b loses v1 (foreign); b no_entry"},
 		"a retired own entry": {"publish v2 --each=site=x:x2; install; publish v3; install; label c site=z; again c --each=site=z:z",
@@ -173,7 +172,6 @@ func TestWhoHasMoved(t *testing.T) { // R53
 		"after a rotation":            {"label d; again a --each=site=x:2; sync; install; label d site=y", "[site=x y1]"},
 		"another machine's copy":      {"label b site=y; sync; label a site=y", "[site=x y1]"},
 		"a damaged rotation":          {"again b --each=b:2; set 2 damaged; label a site=y", "[site=x y1]"},
-		"an old team":                 {"label a site=y; old-team", "[]"},
 		"a gap":                       {"label a site=y; publish v2; set 2 missing", "[]"},
 	})
 }
@@ -205,7 +203,6 @@ func TestObstacleOfMachine(t *testing.T) { // R53
 func TestEntriesAcrossRings(t *testing.T) { // R53
 	stories{
 		"a move during a later version's trial":      {"publish v2 a; install; label a site=y; sync", "a v2 y1"},
-		"an old agent with an update on its way":     {"old-agent; label a site=y; sync; publish v2; ls", ""},
 		"a new machine gets no retired own entry":    {"publish v2 --each=d:2,site=x:2; install; publish v3 --each=a:3; install; back; install; label d; sync d", "d no_entry"},
 		"a rotation keeps an own entry":              {"again c --each=site=x:2", "c v1 c1"},
 		"a damaged rotation does not end the search": {"again a --each=a:2; install; publish v2 b --each=b:3; install; set 2 pruned; set 2 damaged; publish v3 c", "c v3 c1"},

@@ -40,7 +40,6 @@ func TestSyncAccountsForMachine(t *testing.T) { // R53
 		"a move":               {"publish v2; label a site=y", "[install:with the per-machine file site=y cancel:]"},
 		"one without an entry": {"label a site=z", "[skipped:still has the per-machine file site=x]"},
 		"it leaves":            {"other-order; label a role-", "[remove:]"},
-		"with an old agent":    {"old-agent; label a role-", "[]"},
 		"a gap":                {"publish v2; set 2 missing; label a role-", "[]"},
 	})
 }
@@ -93,9 +92,8 @@ func TestPlaneLearnsWhetherEarlierVersionsStay(t *testing.T) { // R53
 		return []bool{NewDelivery(tm.r.LatestVersionChange(), nil).RingForPlane().OthersKeepEarlier, tm.r.LatestVersionChange().KeepsOnlySelected}
 	}
 	ask(t, "", question, stories{
-		"a ring":      {"publish v1", "[true false]"},
-		"--only":      {"publish v1 --only", "[false true]"},
-		"an old team": {"old-team; publish v1 --only", "[false false]"},
+		"a ring": {"publish v1", "[true false]"},
+		"--only": {"publish v1 --only", "[false true]"},
 	})
 }
 

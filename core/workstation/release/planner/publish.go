@@ -42,10 +42,6 @@ func AddLeavingMachines(r *history.Release, plan *Preview, draft Publication) {
 
 	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",
 		draft.Version, r.Name, phrase.JoinNamesTruncated(history.NamesOf(dropped))))
-	if !draft.RemoveUnselected {
-		plan.Warnings = append(plan.Warnings,
-			"to publish versions that keep the other machines in the release, an administrator must first run: fleet team upgrade")
-	}
 }
 
 // keyThatRolledBack returns the key that rolled back the version with this name. It returns "" if nobody did, or if a member
@@ -86,12 +82,11 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 		return nil
 	}
 
-	before := r.VersionsAndPromotions()[0]
-	if r.TeamSupportsRings { // the files of a failed or unproven version must not spread to other rings
-		before = cmp.Or(history.Find(r.VersionsAndPromotions(), func(other *history.Revision) bool {
-			return other.EntriesRevision != 0 && (other.State == history.Good || !other.UsesRings || bytes.Equal(other.ScopeDigest, v.ScopeDigest))
-		}), before)
-	}
+	// The files of a failed or unproven version must not spread to other rings.
+	versions := r.VersionsAndPromotions()
+	before := cmp.Or(history.Find(versions, func(other *history.Revision) bool {
+		return other.EntriesRevision != 0 && (other.State == history.Good || !other.UsesRings || bytes.Equal(other.ScopeDigest, v.ScopeDigest))
+	}), versions[0])
 
 	v.EntrySetID, v.OpenedBody.Work.EachName = before.EntrySetID, before.EachName
 	if slices.ContainsFunc(v.OpenedBody.Work.Files, func(name orderspec.FileName) bool { return name.String() == string(v.EachName) }) {
@@ -120,7 +115,7 @@ func (draft Publication) FindRepeatedRevision(r *history.Release, work *history.
 // per-machine files are stored, and which gaps it accepts. It returns the orders to send.
 func (draft Publication) FillRevision(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
 	work := v.OpenedBody.Work
-	v.KeepsOnlySelected = draft.RemoveUnselected && r.TeamSupportsRings
+	v.KeepsOnlySelected = draft.RemoveUnselected
 	for _, g := range r.BlockingGaps() {
 		v.AcceptedLostNumbers = append(v.AcceptedLostNumbers, g.RevisionNumber)
 	}
@@ -168,7 +163,7 @@ func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
 	if missing != nil && draft.AcceptGap {
 		missing = history.RequireFullAccess(own, "--accept-gap")
 	}
-	if missing != nil && !history.HasFullAccess(own.Signer) && r.TeamSupportsRings {
+	if missing != nil && !history.HasFullAccess(own.Signer) {
 		return r.WithAskMemberHint(missing)
 	}
 	return missing

@@ -14,11 +14,11 @@ import (
 func TestRightsToPublish(t *testing.T) { // R53
 	only, accept := Publication{RemoveUnselected: true}, Publication{AcceptGap: true}
 	for name, test := range map[string]struct {
-		key          string
-		draft        Publication
-		gap, noRings bool
-		code         string
-		asksMember   bool
+		key        string
+		draft      Publication
+		gap        bool
+		code       string
+		asksMember bool
 	}{
 		"a job":                      {key: "job"},
 		"a member with --only":       {key: "member", draft: only},
@@ -26,7 +26,6 @@ func TestRightsToPublish(t *testing.T) { // R53
 		"a gap stops a member":       {key: "member", gap: true, code: history.CodeMissing},
 		"a member accepts it":        {key: "member", draft: accept, gap: true},
 		"a gap stops a job":          {key: "job", gap: true, code: history.CodeMissing, asksMember: true},
-		"also without rings":         {key: "job", gap: true, noRings: true, code: history.CodeMissing},
 		"a job cannot accept it":     {key: "job", draft: accept, gap: true, code: wire.CodeForbidden, asksMember: true},
 		"--accept-gap without a gap": {key: "job", draft: accept},
 	} {
@@ -37,7 +36,6 @@ func TestRightsToPublish(t *testing.T) { // R53
 				tm.play("set 2 missing")
 			}
 
-			tm.r.TeamSupportsRings = !test.noRings
 			key, _ := teamlist.FindKey(tm.r.Rights.CurrentKeys, test.key)
 			err := cmp.Or(test.draft.CheckMayUseOnlyFlag(key), test.draft.CheckGaps(tm.r, key))
 			got := cmp.Or(fault.Of(err), new(fault.Error))

@@ -134,7 +134,6 @@ func TestPromotionThatAddsNothing(t *testing.T) { // R53
 		"one of an undecided version":             {"publish v3 b; set 2 undecided; publish v2 a", "a v2"},
 		"one that is running": {"label b fleet.window=sun; publish v3 b; fail; running; publish v3 b --window=any",
 			"repeats 3, 0 warnings"},
-		"one in an old team": {"old-team; publish v3 b; publish v3 c", "repeats 3, 0 warnings; c v3"},
 	}.check(t, "publish v1; install; publish v2 a; install; ")
 }
 

@@ -40,11 +40,6 @@ func rollbackHintFor(r *history.Release, v *history.Revision) *RollbackHint {
 	machines, _ = typed.Select(machines)
 
 	args := append([]string{r.Name}, typed.Args()...)
-	if !r.TeamSupportsRings || !r.PlaneSupportsRings {
-		typed = nil
-		args = args[:1]
-	}
-
 	rollback, err := chooseRollbackUnchecked(r, typed)
 	if err != nil || len(machines) == 0 || rollback.From.Mark() != v.Mark() {
 		return nil

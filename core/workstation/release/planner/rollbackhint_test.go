@@ -112,8 +112,6 @@ func TestRollbackHintOfLatestVersion(t *testing.T) { // R53
 
 	ask(t, "publish v1; install; publish v2; install; ", question, stories{
 		"a ring":            {"", "[till -l role=kiosk]"},
-		"an old team":       {"old-team", "[till]"},
-		"an old plane":      {"old-plane", "[till]"},
 		"a trial":           {"publish v3", "[]"},
 		"a damaged version": {"set 2 damaged", "[]"},
 		"two selections": {"label d role- site-; label a site=y; label b site=z; publish v3 site=y; install; promote v3 site=z; install",

@@ -9,7 +9,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
@@ -20,10 +19,9 @@ import (
 type SyncPlan struct {
 	Cancellations  []Cancellation
 	Deliveries     []*Delivery
-	Machines       []MachineState     // the machines of the release that the request is for
-	MissedMachines []MissedMachine    // the machines that cannot get their orders
-	TooOldToLeave  []*history.Machine // their agents or the plane are too old
-	NoGoodVersion  bool               // some machines are concerned, and there is no version that they could get
+	Machines       []MachineState  // the machines of the release that the request is for
+	MissedMachines []MissedMachine // the machines that cannot get their orders
+	NoGoodVersion  bool            // some machines are concerned, and there is no version that they could get
 }
 
 // Cancellation is a Decision with the action ActionCancelOrder.
@@ -74,13 +72,9 @@ func (p *Planner) PlanSync() (plan SyncPlan, _ error) {
 					WithSteps(remedy.Fix(phrase.GitPullHint), remedy.Inspect("if they still differ", "overview")))
 			case d.Action == ActionCancelOrder:
 				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
-			case d.Action == ActionLeave && !supportsLeavingRelease(r, m):
-				plan.TooOldToLeave = append(plan.TooOldToLeave, m)
 			case d.Action == ActionLeave:
 				number := m.InstalledVersion(r.Name).Number
 				leaving[number] = append(leaving[number], m)
-			case d.batchKey().kind == repairBatch && !m.Report.SupportsRings:
-				plan.addMissed(m, tooold.Agent(m.DisplayName(), "for --again"))
 			case d.batchKey().kind == repairBatch && p.EntryMovesByMachine[m.ID].lacksNewEntry():
 				// It has no current file, and a repair could send it an obsolete one.
 				plan.addMissed(m, errNoCurrentEntry(r, m.DisplayName()))

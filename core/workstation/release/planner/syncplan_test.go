@@ -80,15 +80,14 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 	again := SyncRequest{ReinstallSelection: new(history.Selection)}
 	kept := SyncRequest{AdoptedVersions: map[int64]bool{1: true}}
 	for name, c := range map[string]struct {
-		newEntry, checkStopped, noCheck, oldAgent bool
-		repeat                                    string // the state of its last repeated order
-		opts                                      SyncRequest
-		want                                      string
+		newEntry, checkStopped, noCheck bool
+		repeat                          string // the state of its last repeated order
+		opts                            SyncRequest
+		want                            string
 	}{
 		"nothing has changed":            {},
 		"--failed without a failure":     {opts: SyncRequest{RetryFailed: true}},
 		"--again":                        {opts: again, want: "install"},
-		"--again on an old agent":        {opts: again, oldAgent: true, want: "missed"},
 		"a new entry":                    {newEntry: true, want: "install"},
 		"the new entry is on its way":    {newEntry: true, repeat: wire.OrderWaiting},
 		"the new entry has failed":       {newEntry: true, repeat: wire.OrderRefused},
@@ -98,7 +97,6 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 		"the order for the check failed": {checkStopped: true, repeat: wire.OrderRefused},
 		"a new author":                   {opts: kept, want: "check"},
 		"a new author, and no check":     {opts: kept, noCheck: true},
-		"a new author, and an old agent": {opts: kept, oldAgent: true},
 	} {
 		revisions := []string{"v1 good ring=beta each"}
 		if c.newEntry {
@@ -113,7 +111,6 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 		}
 
 		m := r.MachineNamed("pilot")
-		m.Report.SupportsRings = !c.oldAgent
 		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), HealthCheckStopped: c.checkStopped}}
 		if c.repeat != "" {
 			m.Report.RepeatInstallOrders = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
@@ -142,7 +139,6 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		}, onlyUpdates},
 		"--window":               {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.ReinstallTiming.DailyWindowSet = true }, onlyUpdates},
 		"nothing needs a repair": {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.ReinstallSelection = nil }, onlyUpdates},
-		"an old agent":           {func(_ *history.Release, m *history.Machine, _ *SyncRequest) { m.Report.SupportsRings = false }, onlyUpdates},
 		"it has left its ring":   {func(_ *history.Release, m *history.Machine, _ *SyncRequest) { delete(m.Labels, "ring") }, onlyUpdates},
 		"its version has failed": {func(r *history.Release, _ *history.Machine, _ *SyncRequest) { r.Revision(1).State = history.Failed }, onlyUpdates},
 		"its version is held": {func(r *history.Release, _ *history.Machine, _ *SyncRequest) {
@@ -152,7 +148,6 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		r := historytest.NewReleaseWithRings("v1 good ring=beta", "v2 good role=kiosk")
 		m := r.MachineNamed("pilot")
 		m.Labels[releasestate.WindowLabel] = "sun"
-		m.Report.SupportsRings = true
 		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
 		opts := SyncRequest{ReinstallSelection: new(history.Selection), OnlyMachines: map[string]bool{m.ID: true}}
 		c.change(r, m, &opts)

@@ -31,7 +31,7 @@ type team struct {
 }
 
 func newTeam() *team {
-	r := &history.Release{Name: "till", Rights: historytest.Rights, TeamSupportsRings: true, PlaneSupportsRings: true, PlaneStoresOrderBasis: true, PlaneSupportsMachineSwaps: true}
+	r := &history.Release{Name: "till", Rights: historytest.Rights}
 	r.Rights.Now = time.UnixMilli(0)
 	tm := &team{r: r, entries: map[int64]map[string]history.Entry{}, sealed: map[string]bool{}, secrets: map[string]NamedEntry{}}
 	tm.installed = map[string]NamedEntry{}
@@ -49,7 +49,6 @@ func (tm *team) machine(name string) *history.Machine {
 	if m == nil {
 		m = historytest.AddMachine(tm.r, name, 0)
 		m.Labels = map[string]string{"role": "kiosk", "site": "x"}
-		m.Report.SupportsRings = true
 	}
 	return m
 }

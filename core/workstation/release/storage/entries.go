@@ -156,12 +156,6 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 			continue
 		}
 
-		if orderspec.IsLabelEntryName(name) { // without rings, a relabeled machine would not get its new file
-			if err := s.release.RequireRingSupport("the per-machine file " + name); err != nil {
-				return nil, err
-			}
-		}
-
 		archive, err := dir.PackMachineFile(name, s.EachName)
 		if err != nil && !s.release.HasMachineForEntry(name) {
 			s.shelf.Client.Progress.Notef("fleet: skipping %s, which is not a valid machine name: %s", name, err)

@@ -60,10 +60,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	keys := history.NewRights(accepted.Keys, client.Plane.Team().MemberList.FormerKeys, history.AllKeysEverListed(accepted), now)
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		r := &history.Release{Name: name, TeamMachines: machines, Rights: keys,
-			TeamSupportsRings: client.Plane.Team().Mode().IsUpgraded(), PlaneSupportsRings: report.SupportsRings}
-		r.PlaneStoresOrderBasis = report.SupportsOrderBases
-		r.PlaneSupportsMachineSwaps = report.SupportsMachineSwaps
+		r := &history.Release{Name: name, TeamMachines: machines, Rights: keys}
 		r.VersionsAbandonedUnhealthy = report.VersionsLeftFailing[name]
 		r.SuccessorNameByID = absent
 		r.PredecessorReleasesByID = client.PredecessorReleasesByID

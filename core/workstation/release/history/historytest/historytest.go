@@ -152,7 +152,7 @@ func NumberOf(v *history.Revision) int64 {
 //   - entries: only replaces per-machine files
 //   - each: a version that has per-machine files
 func NewReleaseWithRings(revisions ...string) *history.Release {
-	r := &history.Release{Name: "till", Rights: Rights, TeamSupportsRings: true, PlaneSupportsRings: true}
+	r := &history.Release{Name: "till", Rights: Rights}
 	for i, text := range revisions {
 		words := append(strings.Fields(text), "")
 		kind := words[3]

@@ -10,8 +10,11 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
+// unchainedWriter writes a team without a chain, as old releases did, so that tests can exercise the reader and the upgrade.
+type unchainedWriter struct{ Writer }
+
 // nextUnchainedHeader returns the header for the next version of the entry in a file.
-func (w Writer) nextUnchainedHeader(kind, file string) Header {
+func (w unchainedWriter) nextUnchainedHeader(kind, file string) Header {
 	list := &w.Accepted.View.MemberList
 	header := Header{Kind: kind, TeamID: list.TeamID, ListNumber: list.SequenceNumber, SequenceNumber: 1}
 	if latest := w.Accepted.LatestHeaderByFile[file]; latest.ListNumber == list.SequenceNumber {
@@ -20,48 +23,24 @@ func (w Writer) nextUnchainedHeader(kind, file string) Header {
 	return header
 }
 
-func (w Writer) writeSettings(s Settings) error {
+func (w unchainedWriter) writeSettings(s Settings) error {
 	s.Header = w.nextUnchainedHeader(KindSettings, SettingsFile)
 	if err := checkSettings(&s); err != nil {
 		return err
 	}
-	return signAndWrite(w, SettingsFile, s)
+	return signAndWrite(w.Writer, SettingsFile, s)
 }
 
-func (w Writer) writeMachine(m Machine) error {
+func (w unchainedWriter) writeMachine(m Machine) error {
 	m.Header = w.nextUnchainedHeader(KindMachine, machineFileName(m.ID))
 	if err := checkMachine(&m, m.ID); err != nil {
 		return err
 	}
-	return signAndWrite(w, machineFileName(m.ID), m)
+	return signAndWrite(w.Writer, machineFileName(m.ID), m)
 }
 
-// restoreUnchainedEntries re-signs and writes the accepted entries that are missing from the directory, and returns their
-// number.
-func (w Writer) restoreUnchainedEntries() (restored int, err error) {
-	a := w.Accepted
-	if a.LostFiles[SettingsFile] {
-		if err := w.writeSettings(a.Settings.Value); err != nil {
-			return 0, err
-		}
-		restored++
-	}
-
-	for _, m := range a.AllMachines() {
-		if !a.LostFiles[machineFileName(m.ID)] {
-			continue
-		}
-		if err := w.writeMachine(m); err != nil {
-			return restored, err
-		}
-		restored++
-	}
-
-	return restored, nil
-}
-
-// addUnchainedKey appends a key to a user's file.
-func (w Writer) addUnchainedKey(person, kind, key string) error {
+// WriteKeyAddition appends a key to a user's file.
+func (w unchainedWriter) WriteKeyAddition(person, kind, key string) error {
 	addition := KeyAddition{Header: w.nextUnchainedHeader(kind, personFileName(person)), Person: person, Key: key}
 	for _, a := range w.Accepted.KeyAdditions {
 		if a.Value.Person == person {
@@ -92,7 +71,7 @@ func (w Writer) addUnchainedKey(person, kind, key string) error {
 	return writeLimited(dir, personFileName(person), append(content, signed...), maxFileBytes)
 }
 
-func (w Writer) writeUnchainedEntries(withSettings bool, settings Settings, machines []Machine) error {
+func (w unchainedWriter) writeUnchainedEntries(withSettings bool, settings Settings, machines []Machine) error {
 	if withSettings {
 		if err := w.writeSettings(settings); err != nil {
 			return err
@@ -106,9 +85,9 @@ func (w Writer) writeUnchainedEntries(withSettings bool, settings Settings, mach
 	return nil
 }
 
-// replaceUnchainedList is ReplaceList for a team without a chain. The old format has no adoption, so it re-signs each
+// ReplaceList writes the next member list. The old format has no adoption, so it re-signs each
 // entry whose signer the new list removes or limits.
-func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replaced ListReplaceResult, err error) {
+func (w unchainedWriter) ReplaceList(roster teamlist.Roster, trust bool) (replaced ListReplaceResult, err error) {
 	if err := w.checkRosterKeepsSigner(&roster); err != nil {
 		return replaced, err
 	}
@@ -140,7 +119,7 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 		return replaced, err
 	}
 
-	if err := signAndWrite(w, unchainedListPath(list.SequenceNumber), list); err != nil {
+	if err := signAndWrite(w.Writer, unchainedListPath(list.SequenceNumber), list); err != nil {
 		return replaced, err
 	}
 
@@ -160,4 +139,19 @@ func removePersonFile(dir, name string) error {
 		return err
 	}
 	return durable.Remove(filepath.Join(dir, personFileName(name)))
+}
+
+func signAndWrite[T document](w Writer, name string, value T) error {
+	content, err := encodeAndSign(value, w.SigningKey)
+	if err != nil {
+		return err
+	}
+	return writeLimited(w.Accepted.View.Dir, name, content, maxFileBytes)
+}
+
+func writeLimited(dir, name string, content []byte, limit int) error {
+	if len(content) > limit {
+		return fmt.Errorf("cannot write %s: it would be larger than %d bytes", filepath.Join(dir, name), limit)
+	}
+	return writeFile(dir, name, content)
 }
