@@ -14,7 +14,9 @@ type Replica struct {
 	Self    bool   `json:"self"` // true for the replica that answered the status request
 	State   string `json:"state"`
 	Version string `json:"version"`
-	// Features is the replica's wire.PlaneFeatures. A released replica omits it.
+	// Level is the replica's protocol level.
+	Level wire.Level `json:"level,omitempty"`
+	// Features is the replica's wire.PlaneFeatures. A replica of 0.1.0-3559 turns off each feature that is missing here.
 	Features   []string  `json:"features,omitempty"`
 	StartedAt  wire.Time `json:"started_at"`
 	ReportedAt wire.Time `json:"reported_at"`

@@ -303,9 +303,7 @@ func (a *API) getMachineOrderSupport(c *call, req wire.OrderSupportRequest) erro
 	}
 
 	for _, feature := range wire.OrderFeatures {
-		if !a.replicaLacksFeature(feature) {
-			out.SetMachinesWithout(feature, lacking[feature])
-		}
+		out.SetMachinesWithout(feature, lacking[feature])
 	}
 
 	return c.respond(out)

@@ -66,7 +66,7 @@ func (a *API) listImageJoinRequests(c *call) error {
 		return err
 	}
 	answer := wire.ImageRequests{SealedIdentities: make([][]byte, len(requests)),
-		IsGated: a.targetGateToken() != nil, AcceptsJoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
+		IsGated: a.targetGateToken() != nil, AcceptsJoinTokens: true}
 	for i, r := range requests {
 		answer.SealedIdentities[i] = r.SealedImageRequest
 	}

@@ -33,10 +33,9 @@ func (a *API) acceptsJoinToken(rt *Route, c *call, value string) (bool, error) {
 	return admitted == "" || (rt.Path == wire.PathRotate && caller == admitted), nil
 }
 
-// joinTokenDigest returns the digest of the request's join token. It returns zero if there is none, or if a replica would
-// refuse the token.
+// joinTokenDigest returns the digest of the request's join token. It returns zero if there is none.
 func (a *API) joinTokenDigest(req wire.AdmitRequest) (secret.Digest, error) {
-	if req.JoinTokenDigest == "" || !a.Replica.PeersSupport(wire.FeatureJoinTokens) {
+	if req.JoinTokenDigest == "" {
 		return secret.Digest{}, nil
 	}
 	if req.AdmissionExpiresS == 0 {

@@ -402,10 +402,6 @@ func (a *API) reportOrderState(c *call) error {
 }
 
 func (a *API) applyReportAndRenew(c *call, r *wire.OrderReport) error {
-	if r != nil && !a.Replica.PeersSupport(wire.FeatureProofs) { // see features
-		r.ResultProof = wire.ResultProof{}
-	}
-
 	id := c.r.PathValue("id")
 	if !wire.IsOrderID(id) {
 		return badRequestf("%.64q is not an order ID", id)

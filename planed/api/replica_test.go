@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/machine"
@@ -60,4 +62,37 @@ func TestOutdatedReplicaServesNobody(t *testing.T) { // R22, R23
 		time.Sleep(10 * time.Second)
 		w.expect("outdated", w.do("GET", wire.PathWhoami, w.creds["owner"], ""), http.StatusServiceUnavailable)
 	})
+}
+
+func TestReplicaRefusesToStartBesideUnsupportedOne(t *testing.T) {
+	const old, previous = "0.1.0-3466-g31ac9a2ba", "0.1.0-3559-g0363916ce"
+	for _, test := range []struct {
+		name     string
+		peer     admin.Replica
+		age      time.Duration
+		wantCode string
+	}{
+		{"an old replica", admin.Replica{Name: "a", Version: old, State: admin.ReplicaServing}, 0, tooold.CodePlane},
+		{"the previous release", admin.Replica{Name: "a", Version: previous, State: admin.ReplicaServing}, 0, ""},
+		{"a stated level", admin.Replica{Name: "a", Version: old, Level: wire.CurrentLevel, State: admin.ReplicaServing}, 0, ""},
+		{"a stopped replica", admin.Replica{Name: "a", Version: old, State: admin.ReplicaStopped}, 0, ""},
+		{"a crashed replica", admin.Replica{Name: "a", Version: old, State: admin.ReplicaServing}, time.Minute, ""},
+		{"its own former process", admin.Replica{Name: "new", Version: old, State: admin.ReplicaServing}, 0, ""},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			shared, err := replica.OpenSharedState(t.Context(), newWorld(t, machine.Policy{}).store, t.TempDir())
+			must(t, err)
+			_, err = replica.Update(t.Context(), shared, "replica/"+test.peer.Name, func(r *admin.Replica) bool {
+				*r = test.peer
+				r.ReportedAt = wire.Time{Time: time.Now().Add(-test.age)}
+				return true
+			})
+			must(t, err)
+
+			err = (&replica.Instance{Shared: shared}).RequireSupportedPeers(t.Context(), "new")
+			if fault.CodeOf(err) != test.wantCode {
+				t.Errorf("got %v, want the code %q", err, test.wantCode)
+			}
+		})
+	}
 }

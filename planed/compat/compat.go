@@ -12,10 +12,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// FarFutureRetryAt is the stored retry time of an order that needs the rules of batches. A planed without batches skips
-// such an order in a claim, but still announces it, so that the machine asks again.
-//
-// It serves the planed of 1edeeb83.
+// FarFutureRetryAt is the stored retry time of an order that needs the rules of batches. It hid such orders from the planed of
+// 1edeeb83, and is now part of the stored format: the planed of 0363916ce rewrites an order that lacks it.
 var FarFutureRetryAt = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // OldAgentHasReadSigners reports whether an agent that sends no wire.SignerKinds has read its signers. Until then, its check-ins

@@ -51,22 +51,11 @@
 //   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
 //     Extra.Release cannot move it back.
 //
-// # Running alongside a planed without batches
+// # Records of a planed without batches
 //
-// Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Extra nor a
-// Batch.
-//
-//   - It never hands out an order with Extra.NeedsBatchAwarePlane. The stored RetryAt makes it skip the order. If a machine
-//     gives the order back to that planed, it overwrites RetryAt, but it cannot find the encrypted text, which is in
-//     another table. At worst, it then cancels the order.
-//   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.PacingHoldReason. A result that only such a planed
-//     has seen therefore counts before the next order is handed out.
-//
-// # Running alongside a planed without holds
-//
-// Such a planed drops Batch.SlotHolds and Extra.ReturnCondition when it rewrites a record. A result is included in
-// Batch.Succeeded or Batch.Failed immediately, so the batch then continues as if the machine had returned, and no result is
-// lost or counted twice.
+// Such a planed can no longer share the database, but its records remain. It took reports, cancelled and expired orders, and wrote
+// neither Extra nor a Batch. A store therefore compares Batch.ClaimedOrders with the orders' records before it asks
+// Batch.PacingHoldReason.
 //
 // # Asking for a slot
 //

@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/rotation"
@@ -52,7 +54,20 @@ type syncRound struct {
 	err  error
 }
 
-// Join performs the first synchronization with the database. Call it before any other method.
+// RequireSupportedPeers returns an error if another replica that is serving is older than the previous release. Such a replica
+// would drop or misread this one's data. "name" is this replica's name: a report under it comes from the process that it replaces.
+func (m *Instance) RequireSupportedPeers(ctx context.Context, name string) error {
+	all, _, err := m.readReports(ctx)
+	for _, r := range all {
+		if r.Name != name && r.State == admin.ReplicaServing && wire.IsServerTooOld(r.Level, r.Version) {
+			return fault.New(fault.Refused, tooold.CodePlane, "the replica %s has version %s, which is too old to run beside this planed", r.Name, r.Version).
+				WithHint("upgrade every replica to 0.1.0-3559 first, or stop all old replicas before you start this one")
+		}
+	}
+	return err
+}
+
+// Join performs the first synchronization with the database. Call it before any of the methods below.
 func (m *Instance) Join(ctx context.Context) error {
 	m.kick, m.nextRound = make(chan struct{}, 1), &syncRound{done: make(chan struct{})}
 	m.lastReportAt.Store(new(time.Time))
@@ -164,6 +179,7 @@ func processID(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.Starte
 
 func (m *Instance) ownReport(state string) admin.Replica {
 	me := m.BuildReport()
+	me.Level = wire.CurrentLevel
 	me.Features = wire.PlaneFeatures
 	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
 	m.mu.Lock()
@@ -172,18 +188,6 @@ func (m *Instance) ownReport(state string) admin.Replica {
 		me.WaitingFor = append(me.WaitingFor, "a unique name: another process has the same --replica-name")
 	}
 	return me
-}
-
-// PeersSupport reports whether each other replica that serves has a feature. m can be nil.
-func (m *Instance) PeersSupport(feature string) bool {
-	if m == nil {
-		return true
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return !slices.ContainsFunc(m.peers, func(r admin.Replica) bool {
-		return r.State == admin.ReplicaServing && !slices.Contains(r.Features, feature)
-	})
 }
 
 // Ready reports whether the replica has recently read and written the store. It takes no lock.

@@ -39,6 +39,9 @@ func (s *Server) openReplica() error {
 
 	s.replica = &replicaState{Instance: replica.Instance{Shared: shared, Log: o.Log, ReloadCachedState: s.catchUp, BuildReport: s.replicaReport},
 		fileSyncer: replica.FileSyncer{Shared: shared, Dir: o.Dir, Log: o.Log}}
+	if err := s.replica.RequireSupportedPeers(ctx, o.ReplicaName); err != nil {
+		return err
+	}
 	if err := s.replica.fileSyncer.Publish(ctx); err != nil {
 		return err
 	}
