@@ -31,9 +31,6 @@ type ShelfPage struct {
 // ShelfTokenScope returns what stands for the name of a slot in the token that writes to a shelf. No machine gets that token.
 func ShelfTokenScope(id string) string { return "shelf " + id }
 
-// ErrShelfUnsupported means that the built-in depot does not know PathShelves.
-var ErrShelfUnsupported = errors.New("depotd is too old to store releases and batch records; update the fleet-plane package on its host")
-
 // Shelf implements Storage.
 func (b BuiltIn) Shelf(team string) Shelf {
 	return builtInShelf{client: b.Client, id: ShelfID(team), pass: b.Pass}
@@ -62,9 +59,6 @@ func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfIte
 	for {
 		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(),
 			maxResponseBytes: MaxObjectBytes})
-		if isNotFound(err) {
-			return nil, ErrShelfUnsupported
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +135,7 @@ func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name str
 
 	err = retryUntilStalled(ctx, userStallTimeout, func() error { return w.putResumable(ctx, path, digest, data) })
 	if errors.Is(err, errCannotResume) {
-		return ErrShelfUnsupported
+		return ErrTooOld
 	}
 
 	return err
@@ -155,8 +149,5 @@ func (s builtInShelf) Delete(ctx context.Context, reservation Reservation, name 
 	header := http.Header{"Authorization": {"Bearer " + token}}
 	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name,
 		header: header, maxResponseBytes: maxShortResponseBytes})
-	if isNotFound(err) {
-		return ErrShelfUnsupported
-	}
 	return err
 }

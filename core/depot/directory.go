@@ -76,19 +76,13 @@ type DirectoryPage struct {
 	ServedInvitations []string `json:"served,omitempty"`
 }
 
-// ErrDirectoriesUnsupported means that the built-in depot does not know PathDirectories.
-var ErrDirectoriesUnsupported = errors.New("depotd is too old to store a team directory; update the fleet-plane package on its host")
-
 // ReadDirectoryPage returns the next page of the directory of b.Pass. "invitation" is a InvitationName, or "".
 func (b BuiltIn) ReadDirectoryPage(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
 	query := url.Values{"after": {after}, "invitation": {invitation}}
 	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(),
 		maxResponseBytes: MaxDepositBytes + 2*DirectoryPageBytes, idleTimeout: ReserveTimeout}
 	text, err := b.Pass.do(ctx, b.Client, r)
-	switch {
-	case isNotFound(err):
-		return page, ErrDirectoriesUnsupported
-	case err == nil && json.Unmarshal(text, &page) != nil:
+	if err == nil && json.Unmarshal(text, &page) != nil {
 		return page, errors.New("the depot returned an invalid team directory page")
 	}
 	return page, err
@@ -116,9 +110,6 @@ func (b BuiltIn) ConsumeInvitation(ctx context.Context, name string) error {
 // with a PassRequest that names no team).
 const PathOwnTeams = "/v1/own-teams"
 
-// ErrOwnTeamsUnsupported means that the built-in depot does not know PathOwnTeams.
-var ErrOwnTeamsUnsupported = errors.New("depotd is too old to look up your team; update the fleet-plane package on its host")
-
 // AdministeredTeams asks PathOwnTeams. "sign" is as in Pass. The caller must validate the IDs.
 func (b BuiltIn) AdministeredTeams(ctx context.Context, sign func(message []byte) ([]byte, error)) ([]string, error) {
 	body, err := b.signPassRequest("", sign)
@@ -127,8 +118,5 @@ func (b BuiltIn) AdministeredTeams(ctx context.Context, sign func(message []byte
 	}
 	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, bodyParts: [][]byte{body},
 		maxResponseBytes: maxShortResponseBytes, idleTimeout: ReserveTimeout})
-	if isNotFound(err) {
-		return nil, ErrOwnTeamsUnsupported
-	}
 	return strings.Fields(string(text)), err
 }

@@ -19,9 +19,6 @@ const StatusFreed = http.StatusGone
 // removeTimeout allows for deleting MaxStoredArchiveBytes bytes from a slow disk.
 const removeTimeout = time.Minute
 
-// ErrCannotFreeFetched means that the built-in depot does not know PathFetched.
-var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
-
 // ErrCannotFreeOutput means that the built-in depot cannot delete output.
 var ErrCannotFreeOutput = errors.New("depotd is too old to free output; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
 
@@ -35,9 +32,6 @@ type FetchedFilesRemover struct {
 func (b BuiltIn) NewFetchedFilesRemover(ctx context.Context, need ReserveOptions) (FetchedFilesRemover, error) {
 	need.SlotLimitBytes = 1 // too little for any object
 	reservation, err := b.requestReservation(ctx, PathFetched, need)
-	if isNotFound(err) {
-		err = ErrCannotFreeFetched
-	}
 	return FetchedFilesRemover{b.Client, reservation}, err
 }
 

@@ -34,7 +34,7 @@ func (w *SlotWriter) putPresigned(ctx context.Context, o Object, data []byte) er
 	signatures := puts.SignaturesByStream[o.Stream]
 	end := (o.SequenceNumber + 1) * sha256.Size
 	if end > len(signatures) {
-		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used up its reserved storage"}
+		return &Refusal{Status: http.StatusRequestEntityTooLarge, Text: "the order has used up its reserved storage"}
 	}
 	objectURL := puts.PathPrefix + o.Name() + "?" + puts.Query + "&" + S3SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
 	_, err := w.sendNonResumable(ctx, request{method: http.MethodPut, path: objectURL, bodyParts: [][]byte{data}})

@@ -19,9 +19,6 @@ const (
 	PathSlots = "/v1/slots/"
 )
 
-// ErrUsageUnsupported means that the built-in depot does not know PathUsage and PathSlots.
-var ErrUsageUnsupported = errors.New("depotd is too old to delete files or report its usage; update the fleet-plane package on its host")
-
 // Usage says how full the built-in depot is.
 type Usage struct {
 	SpaceUsage
@@ -107,9 +104,5 @@ func (b BuiltIn) DeleteSlot(ctx context.Context, r DeleteToken) error {
 func (b BuiltIn) doSpaceRequest(ctx context.Context, r request) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
-	text, err := b.do(ctx, r)
-	if isNotFound(err) {
-		return nil, ErrUsageUnsupported
-	}
-	return text, err
+	return b.do(ctx, r)
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -206,9 +205,6 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 		var err error
 		if state, err = client.TeamState(ctx, s.FullList.TeamID); err != nil {
 			return err
-		}
-		if !state.AcceptsListSteps {
-			return errors.New("depotd is too old for a team with this many member lists; update it")
 		}
 	}
 

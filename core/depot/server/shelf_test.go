@@ -148,7 +148,7 @@ func TestDepotWithoutShelvesIsNamed(t *testing.T) {
 	_, listErr := shelf.List(t.Context(), "")
 	_, getErr := shelf.Get(t.Context(), "a")
 	for _, err := range []error{listErr, getErr, shelf.Put(t.Context(), reservation, "a", []byte("x"), time.Time{}), shelf.Delete(t.Context(), reservation, "a")} {
-		if !errors.Is(err, depot.ErrShelfUnsupported) {
+		if !errors.Is(err, depot.ErrTooOld) {
 			t.Errorf("want the depot to be too old, got %v", err)
 		}
 	}

@@ -19,8 +19,8 @@ const (
 	CurrentLevel = LevelStated
 )
 
-// HeaderLevel carries the sender's Level in a user's requests to the plane or the depot, and in their responses. An agent states
-// its level in CheckBody and Identity.
+// HeaderLevel carries the sender's Level in a user's requests to the plane, and in the responses of the plane and the depot. An agent
+// states its level in CheckBody and Identity.
 const HeaderLevel = "Fleet-Level"
 
 // String returns the value of HeaderLevel.

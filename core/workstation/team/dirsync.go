@@ -375,22 +375,19 @@ func wrapSyncError(err error) error {
 }
 
 // chooseCarrier decides whether git or the depot will distribute a team's directory. It picks git if the user asked for
-// it, or if "at" is nil, a bucket or too old. A built-in depot that is merely unreachable is still chosen, and gets the
+// it, or if "at" is nil or a bucket. A built-in depot that is merely unreachable is still chosen, and gets the
 // files later.
-func chooseCarrier(ctx context.Context, deps Deps, at *depot.Location) teamlist.Carrier {
+func chooseCarrier(ctx context.Context, deps Deps, at *depot.Location) (teamlist.Carrier, error) {
 	if deps.PrefersGit || at == nil || at.Bucket != "" {
-		return teamlist.CarrierGit
+		return teamlist.CarrierGit, nil
 	}
 
 	client := depot.BuiltIn{Client: deps.DepotClient(*at)}
 	defer client.Close()
 
 	state, err := client.TeamState(ctx, "none")
-	lacksDirectories := err == nil && !state.KeepsDirectories
-	if lacksDirectories || depot.HasStatus(err, http.StatusNotFound) {
-		deps.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrDirectoriesUnsupported)
-		return teamlist.CarrierGit
+	if errors.Is(err, depot.ErrTooOld) || (err == nil && !state.KeepsDirectories) {
+		return "", localstate.WrapDepotError(depot.ErrTooOld)
 	}
-
-	return teamlist.CarrierDepot
+	return teamlist.CarrierDepot, nil
 }

@@ -128,7 +128,12 @@ func writeFirstList(ctx context.Context, deps Deps, dir string) (teamlist.Digest
 		return "", err
 	}
 
-	pin, err := teamdir.Create(dir, admin, computer.PublicKey(), chooseCarrier(ctx, deps, chosen), key)
+	carrier, err := chooseCarrier(ctx, deps, chosen)
+	if err != nil {
+		return "", err
+	}
+
+	pin, err := teamdir.Create(dir, admin, computer.PublicKey(), carrier, key)
 	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}

@@ -41,7 +41,11 @@ func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the team's directory is already stored in the depot, and --git cannot undo that")
 	}
 
-	carrier := chooseCarrier(ctx, deps, (*depot.Location)(v.Settings.Depot))
+	carrier, err := chooseCarrier(ctx, deps, (*depot.Location)(v.Settings.Depot))
+	if err != nil {
+		return err
+	}
+
 	movesToDepot := carrier == teamlist.CarrierDepot && !v.Mode().InDepot()
 	if movesToDepot || !v.Mode().IsUpgraded() {
 		printUpgradePreview(deps, editor.Accepted)
