@@ -102,10 +102,7 @@ func NewPlane(t *testing.T) *Plane {
 			InvitationSecret: "fi_thesecret", ExpiresAt: *clitest.At("2026-01-02T00:00:00Z")})
 	})
 
-	// Answer 404, like an older plane that does not have this endpoint.
-	mux.HandleFunc("POST "+wire.PathResolve, func(w http.ResponseWriter, _ *http.Request) {
-		p.say(w, http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound})
-	})
+	mux.HandleFunc("POST "+wire.PathResolve, p.resolve)
 	p.persons(mux)
 	p.rotations(mux)
 
@@ -186,6 +183,19 @@ func (p *Plane) list(w http.ResponseWriter, r *http.Request) {
 	}
 
 	clitest.AnswerJSON(w, wire.Machines{Schema: wire.SchemaMachines, PlaneTime: *clitest.At("2026-01-02T03:04:09Z"), Machines: out})
+}
+
+func (p *Plane) resolve(w http.ResponseWriter, r *http.Request) {
+	var req wire.ResolveRequest
+	json.NewDecoder(r.Body).Decode(&req)
+	out := wire.Resolved{Schema: wire.SchemaResolved}
+	for i, m := range p.Machines {
+		if slices.Contains(req.Words, m.ID) && !req.IncludeSigners {
+			p.simulateCheckIn(i)
+			out.Found = append(out.Found, wire.ResolvedWord{Word: m.ID, Machine: p.Machines[i]})
+		}
+	}
+	clitest.AnswerJSON(w, out)
 }
 
 func (p *Plane) find(w http.ResponseWriter, id string) int {
