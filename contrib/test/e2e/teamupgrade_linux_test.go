@@ -41,7 +41,7 @@ func TestReleasedTeamIsUpgraded(t *testing.T) { // R46, R49
 		}
 
 		oldAda.pull()
-		oldAda.fails(9, "update fleet on this computer", "team", "add", "dana", "--admin=false")
+		oldAda.fails(9, "cannot change the team's directory", "team", "add", "dana", "--admin=false")
 		dana.must("fleet", "update", "web")
 		ada.prints("dana", "exec", "web", "--", "id", "-un")
 		if s := ada.status(); s.Pin != dana.status().Pin || len(s.Ignored) > 0 {
