@@ -1,7 +1,7 @@
 // Package compat has what the plane needs only because of released programs. Each piece names the releases that it
 // serves, and can go when they do. The package knows neither HTTP nor a store.
 //
-// A new feature adds nothing here. It is named in wire.AgentFeatures or wire.PlaneFeatures, and package tooold reports a
+// A new feature adds nothing here. It raises wire.CurrentLevel, and package tooold reports a
 // program that lacks it.
 package compat
 

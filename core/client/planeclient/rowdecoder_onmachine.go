@@ -5,4 +5,9 @@ package planeclient
 import "encoding/json"
 
 // agentd reads no lists, so it does not link the faster decoder.
-func unmarshalRow(text []byte, v any) error { return json.Unmarshal(text, v) }
+type (
+	jsonDecoder = json.Decoder
+	jsonDelim   = json.Delim
+)
+
+var newJSONDecoder = json.NewDecoder

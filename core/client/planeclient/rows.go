@@ -1,7 +1,6 @@
 package planeclient
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -39,36 +38,35 @@ func fetchRows[T any](ctx context.Context, c *Client, path, field string, head a
 // readRows is like fetchRows, but reads from an existing response. It closes the body.
 func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field string, head any, each func(row T, size int) error) error {
 	defer resp.Body.Close()
-	in := &jsonScanner{r: bufio.NewReader(resp.Body)}
+	in := &rowReader{body: resp.Body}
+	in.jsonDecoder = newJSONDecoder(in)
 	var refused error // the error from each() or checkRequiredFields, which is returned unchanged
-	var row T
 
 	element := func() error {
-		if err := decodeNext(in, &row); err != nil {
+		var row T
+		start := in.InputOffset()
+		if err := in.Decode(&row); err != nil {
 			return err
 		}
-		refused = each(row, len(in.buf))
+		refused = each(row, int(in.InputOffset()-start))
 		return refused
 	}
 
 	fields := 0
-	err := in.eachElement('{', '}', func() error {
-		name, err := readFieldName(in)
+	err := in.eachElement('{', func() error {
+		token, err := in.Token()
+		name, _ := token.(string)
 		if fields++; err != nil || fields > maxOtherFields+1 {
 			return cmp.Or(err, errSyntax)
 		}
 		if !strings.EqualFold(name, field) { // ignore case, as encoding/json does
-			return decodeField(in, head)
+			return in.decodeField(name, head)
 		}
 
 		if refused = c.checkRequiredFields(head); refused != nil {
 			return refused
 		}
-		if first, _ := in.peek(); first == 'n' { // the plane can send null for an empty list
-			return decodeNext(in, new(*bool))
-		}
-
-		return in.eachElement('[', ']', element)
+		return in.eachElement('[', element)
 	})
 
 	switch {
@@ -86,31 +84,62 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 	return c.checkRequiredFields(head)
 }
 
-func decodeNext[T any](in *jsonScanner, v *T) error {
-	text, err := in.nextValue()
-	if err != nil {
-		return err
-	}
-	*v = *new(T) // the caller may still hold the maps and slices of the previous row
-	return unmarshalRow(text, v)
+var (
+	errLongRow = errors.New("the row is too long")
+	errSyntax  = errors.New("malformed JSON")
+)
+
+// rowReader decodes a stream in which no row or other field exceeds maxRowBytes.
+type rowReader struct {
+	*jsonDecoder
+	body             io.Reader
+	position, rowEnd int64 // the bytes read from the body, and the limit for the current row
 }
 
-// readFieldName reads a JSON object key and the colon after it.
-func readFieldName(in *jsonScanner) (name string, err error) {
-	if err := decodeNext(in, &name); err != nil {
-		return "", err
+// Read supplies the decoder.
+func (r *rowReader) Read(p []byte) (int, error) {
+	if r.position >= r.rowEnd {
+		return 0, errLongRow
 	}
-	return name, in.expect(':')
+	n, err := r.body.Read(p[:min(int64(len(p)), r.rowEnd-r.position)])
+	r.position += int64(n)
+	return n, err
 }
 
-// decodeField decodes the current field's value into `head`. Call it right after readFieldName.
-func decodeField(in *jsonScanner, head any) error {
-	start := "{" + string(in.buf) + ":"
-	text, err := in.nextValue()
-	if err != nil {
+// eachElement reads an array or an object. Each call to element() must read one element or field. null is an empty array.
+func (r *rowReader) eachElement(open jsonDelim, element func() error) error {
+	more := func() bool {
+		r.rowEnd = r.InputOffset() + maxRowBytes
+		return r.More()
+	}
+
+	more()
+	token, err := r.Token()
+	if err != nil || (token == nil && open == '[') {
 		return err
 	}
-	return json.Unmarshal([]byte(start+string(text)+"}"), head)
+	if token != open {
+		return errSyntax
+	}
+
+	for more() {
+		if err := element(); err != nil {
+			return err
+		}
+	}
+
+	_, err = r.Token()
+	return err
+}
+
+// decodeField decodes the value that follows a field's name into `head`.
+func (r *rowReader) decodeField(name string, head any) error {
+	var value json.RawMessage
+	if err := r.Decode(&value); err != nil {
+		return err
+	}
+	object, err := json.Marshal(map[string]json.RawMessage{name: value})
+	return cmp.Or(err, json.Unmarshal(object, head))
 }
 
 // maxOtherFields limits how many fields a response can have in addition to its list.

@@ -15,8 +15,7 @@ import (
 // that are exempt, and tells the user.
 
 // healthByVersionNumber returns what is known about each version's health, by number. A version stays unhealthy after its failing
-// machines move off it, and only the plane remembers that. An older plane does not report it, so healthByVersionNumber also infers
-// it from the orders that the plane is holding.
+// machines move off it, and only the plane remembers that.
 func healthByVersionNumber(r *history.Release) map[int64]releasestate.VersionHealth {
 	all := map[int64]releasestate.VersionHealth{}
 	for _, number := range r.VersionsAbandonedUnhealthy {
@@ -33,11 +32,6 @@ func healthByVersionNumber(r *history.Release) map[int64]releasestate.VersionHea
 		health.AnyFailing = health.AnyFailing || releasestate.FailsHealthCheck(has)
 		health.AnyPassing = health.AnyPassing || !releasestate.FailsHealthCheck(has)
 		all[has.Number] = health
-		for _, o := range m.WaitingOrders(r.Name) {
-			health := all[o.Release.Number]
-			health.AbandonedWhileFailing = health.AbandonedWhileFailing || slices.Contains(o.WaitsFor, wire.OrderWaitsHealth)
-			all[o.Release.Number] = health
-		}
 	}
 
 	return all
