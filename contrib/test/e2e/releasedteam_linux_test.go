@@ -54,14 +54,19 @@ func testTeamChangesPrograms(t *testing.T, from, to string, release released.Rel
 	team.endsOrderWithPhases(mo)
 	team.updatesOldAgent(console{team.now, team.h, "dana", dataGlob}, "web")
 	team.retriesFromRecord(mo)
+	var ada *computer
+	if from == old && release == released.Fourth { // later releases start an upgraded team, which releases need
+		ada = team.leavesGit()
+	}
 	team.admitsCopy(mo)
 	team.publishes(mo.world, "v2")
 	team.publishes(team.firstMember(), "v3")
 	mo.must("fleet", "release", "back", "till")
 	team.awaitVersion("v2", team.h, team.image)
 	team.removesColleague()
-	if from == old && release == released.Fourth { // later releases start a team in the depot
-		team.leavesGit()
+	if ada != nil {
+		team.publishes(ada.updated().world, "v4")
+		team.now.must("fleet", "team", "rm", "ada")
 	}
 }
 
@@ -168,8 +173,9 @@ func (team *changingTeam) removesColleague() {
 	team.firstMember().must("fleet", "run", "--all", "--", "true")
 }
 
-// leavesGit upgrades the team. The released client refuses it on each kind of computer.
-func (team *changingTeam) leavesGit() {
+// leavesGit upgrades the team. The released client refuses it on each kind of computer. It returns a member who
+// still has that client.
+func (team *changingTeam) leavesGit() *computer {
 	w := team.now
 	dir := w.dir + "/team"
 	ada := team.old.newComputer("ada")
@@ -180,6 +186,5 @@ func (team *changingTeam) leavesGit() {
 	team.old.fails(1, "needs_a_newer_fleet", "run", "web", "--", "true")
 	ada.fails(9, "needs-a-newer-fleet", "run", "web", "--", "true")
 	team.old.newComputer("job").fails(9, "needs a newer fleet", "--team", dir, "--team-pin", pin, "ls")
-	team.publishes(ada.updated().world, "v4")
-	w.must("fleet", "team", "rm", "ada")
+	return ada
 }
