@@ -252,6 +252,9 @@ func (f *fixture) open() {
 		f.must("fleet", "order", "wait", "box/waiting")
 		f.sh(`test -e "$1/ran"`, f.root)
 	}
+	if f.release == released.Fourth {
+		f.must("fleet", "team", "upgrade", "--yes")
+	}
 	if f.has(released.Fourth) {
 		f.must("fleet", "run", "box", "--release", "till=v2", "--", "true")
 		f.must("fleet", "release", "back", "till", "--yes")

@@ -40,16 +40,8 @@ func addImageSecretsAndRecord(ctx context.Context, c *factory.Call, p *localstat
 		return err
 	}
 
-	waiting, err := client.PendingImageRequests(ctx)
-	if err != nil {
-		return err
-	}
-
 	key := join.NewImageKey()
-	if waiting.AcceptsJoinTokens {
-		b.GateTokenFile, err = registerImageJoinToken(ctx, client, name, key)
-	}
-	if err != nil {
+	if b.GateTokenFile, err = registerImageJoinToken(ctx, client, name, key); err != nil {
 		return fmt.Errorf("cannot get a token for the image: %w", err)
 	}
 

@@ -404,17 +404,16 @@ func (s *syncRun) FinishAfterOrders(ctx context.Context, client *batch.Client, o
 // still sign the agent's update. It always returns an error.
 func (s *syncRun) removeFormerKeys(ctx context.Context, link localstate.Link) error {
 	full := signerfile.FormatWithoutLimits(signerfile.OfKind(s.FullList.Signers, wire.SignerFull))
-	if _, err := s.installer.RunAgentd(ctx, link, full, "signers", "add"); err != nil {
-		return err
-	}
-
+	_, addErr := s.installer.RunAgentd(ctx, link, full, "signers", "add") // a failure must not keep a removed key in
 	if former := s.FullList.RemovedFingerprints; len(former) > 0 {
 		err := s.installer.RemoveSigners(ctx, link, s.signerChangeNumberFlag, former)
 		if err != nil && agentmaint.CountMissingSigners(err) == 0 {
 			return err
 		}
 	}
-	return agentmaint.AgentTooOld(link, "for the team's member list, so fleet only added the members with full access and removed the former keys")
+
+	const what = "for the team's member list, so fleet only added the members with full access and removed the former keys"
+	return cmp.Or(addErr, agentmaint.AgentTooOld(link, what))
 }
 
 const maxArgBytes = 64 << 10 // Linux limits one argument to 128 KiB

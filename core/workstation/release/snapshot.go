@@ -31,21 +31,28 @@ func requireTeamAndDepot(client *batch.Client) error {
 	case team == nil:
 		return fault.New(fault.Refused, "no_team", "releases require a team, even for a single user").
 			WithSteps(remedy.Fix("", "team", "init", "DIR").WithPlaceholder())
-	case !team.Mode().IsUpgraded():
-		return fault.New(fault.Refused, "team_not_upgraded", "releases require an upgraded team").WithSteps(remedy.Fix("", "team", "upgrade"))
+	case !team.Mode().HasChain():
+		return errTeamNotUpgraded()
 	case client.Depot == nil:
 		return fault.New(fault.Refused, "no_depot", "releases require a depot").WithSteps(remedy.Inspect("", "help", "depot"))
 	}
 	return nil
 }
 
+func errTeamNotUpgraded() error {
+	return fault.New(fault.Refused, "team_not_upgraded", "releases require an upgraded team").WithSteps(remedy.Fix("", "team", "upgrade"))
+}
+
 // Open reads the releases with these names, which need not exist, or all of the team if there are no names.
 func Open(ctx context.Context, client *batch.Client, names ...string) (*Snapshot, error) {
+	if team := client.Plane.Team(); team != nil && !team.Mode().IsUpgraded() {
+		return nil, errTeamNotUpgraded()
+	}
 	return open(ctx, client, (*storage.Shelf).Read, names)
 }
 
 // OpenForListing is like Open, but stays fast for a release with many unpruned revisions, because it may skip old ones. The
-// caller must therefore not sign or store anything.
+// caller must therefore not sign or store anything. It also serves a team that is not upgraded.
 func OpenForListing(ctx context.Context, client *batch.Client, names ...string) (*Snapshot, error) {
 	return open(ctx, client, (*storage.Shelf).ReadForListing, names)
 }
@@ -83,12 +90,13 @@ func openFromShelf(ctx context.Context, s *storage.Shelf, read readFunc, names [
 	return &Snapshot{client: client, shelf: s, sender: newSender(client, s), releases: releases, openedByName: len(names) > 0}, nil
 }
 
-// OpenIfAny is like Open, but returns nil, without contacting the plane, if the user has no releases.
+// OpenIfAny is like Open, but returns nil, without contacting the plane, if the user has no releases. It also serves a team
+// that is not upgraded, so that a removal still takes care of its stored versions.
 func OpenIfAny(ctx context.Context, client *batch.Client) (*Snapshot, error) {
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil
 	}
-	return Open(ctx, client)
+	return open(ctx, client, (*storage.Shelf).Read, nil)
 }
 
 func mayHaveReleases(ctx context.Context, client *batch.Client) bool {

@@ -22,7 +22,7 @@ const (
 // because it must not prevent the removal of a stolen machine or key.
 func RecordVersionVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
 	p, err := c.Factory.Plane()
-	if err != nil || !p.Team().Mode().IsUpgraded() || p.Login().HasLimitedKey() {
+	if err != nil || !p.Team().Mode().HasChain() || p.Login().HasLimitedKey() {
 		return
 	}
 

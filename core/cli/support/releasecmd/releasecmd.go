@@ -77,7 +77,7 @@ func concludeRelease(ctx context.Context, c *command.Call, snapshot *release.Sna
 
 // ListIfAny is release.ListIfAny for a command that has no client for orders.
 func ListIfAny(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]planner.Summary, error) {
-	if !p.Team().Mode().IsUpgraded() {
+	if !p.Team().Mode().HasChain() {
 		return nil, nil
 	}
 	client, err := batchcmd.Open(c, reach.OverLinks(), "")
