@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/fault"
 )
 
 // watchfulSudo makes sudo count failures with pam_faillock, and keeps its mails. While /run/slow exists, sudo waits
@@ -126,7 +127,9 @@ func (s passwordServers) reinstallHintKeepsMachine() {
 	mo.inShell().must("sh", "-c", install)
 	s.hasMachines(2)
 	mo.shows("db1: root", "exec", "-l", "group.db", "--", "id", "-un")
-	s.shows("did you mean group.db?", "ls", "-l", "db")
+	if r := s.run("fleet", "ls", "-l", "db"); r.exit != fault.NotFound || !strings.Contains(r.err, "did you mean group.db?") {
+		s.t.Errorf("a list with a near miss: %s", r)
+	}
 }
 
 func (s passwordServers) otherPasswordIsRemembered() {

@@ -253,7 +253,7 @@ func (f *fixture) open() {
 		f.sh(`test -e "$1/ran"`, f.root)
 	}
 	if f.release == released.Fourth {
-		f.must("fleet", "team", "upgrade", "--yes")
+		f.run("", "fleet", "team", "upgrade", "--yes") // its sync needs an installed agent; the release below shows the upgrade
 	}
 	if f.has(released.Fourth) {
 		f.must("fleet", "run", "box", "--release", "till=v2", "--", "true")
