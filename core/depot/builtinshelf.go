@@ -133,12 +133,7 @@ func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name str
 		return nil
 	}
 
-	err = retryUntilStalled(ctx, userStallTimeout, func() error { return w.putResumable(ctx, path, digest, data) })
-	if errors.Is(err, errCannotResume) {
-		return ErrTooOld
-	}
-
-	return err
+	return retryUntilStalled(ctx, userStallTimeout, func() error { return w.putResumable(ctx, path, digest, data) })
 }
 
 func (s builtInShelf) Delete(ctx context.Context, reservation Reservation, name string) error {

@@ -120,21 +120,16 @@ func TestDownloadContinuesAfterSilence(t *testing.T) {
 	}
 }
 
-// The depot is a released one behind a proxy that takes the object at once, and needs five minutes to pass it on.
+// The depot is a bucket behind a proxy that takes the object at once, and needs five minutes to pass it on.
 func TestWriterLearnsToWaitForWholeUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := make([]byte, 1<<20)
 		var puts atomic.Int32
-		w := NewSlotWriter(&wire.DepotGrant{Token: "token"}, Route{})
+		w := NewSlotWriter(&wire.DepotGrant{S3Form: &wire.DepotForm{Path: "/bucket"}}, Route{})
 
 		w.client = clientOf(t, func(w http.ResponseWriter, r *http.Request) {
-			if !strings.HasPrefix(r.URL.Path, PathObjects) {
-				http.NotFound(w, r)
-				return
-			}
-
 			puts.Add(1)
-			if got, _ := io.ReadAll(r.Body); !bytes.Equal(got, data) {
+			if got, _ := io.ReadAll(r.Body); !bytes.Contains(got, data) {
 				t.Errorf("the depot got %d bytes", len(got))
 			}
 

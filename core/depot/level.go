@@ -21,5 +21,5 @@ func newRefusal(path string, response *http.Response, body []byte) *Refusal {
 	return r
 }
 
-// Is lets a refusal match ErrTooOld. It keeps its status, because an agent falls back to older requests.
+// Is lets a refusal match ErrTooOld.
 func (r *Refusal) Is(target error) bool { return target == ErrTooOld && r.isTooOld }

@@ -16,8 +16,7 @@ import (
 )
 
 // PathShelfObjects, followed by a ShelfID, reads (POST) or removes (DELETE) the objects that the body names, one on each line.
-// The answer to a read has, for each object that exists, its ShelfItem as a line of JSON and then its bytes. Released depots
-// answer 404.
+// The answer to a read has, for each object that exists, its ShelfItem as a line of JSON and then its bytes.
 const PathShelfObjects = "/v1/shelf-objects/"
 
 const (
@@ -72,8 +71,7 @@ func (r *bulkRead) readInBulk(ctx context.Context, s builtInShelf, names []strin
 			})
 		})
 
-		isCutOff := answered && err != nil && ctx.Err() == nil
-		if !isCutOff && !isNotFound(err) {
+		if isCutOff := answered && err != nil && ctx.Err() == nil; !isCutOff {
 			return err
 		}
 
@@ -81,7 +79,7 @@ func (r *bulkRead) readInBulk(ctx context.Context, s builtInShelf, names []strin
 		if len(r.visited) > MaxShelfItems {
 			return ErrBadListing
 		}
-		if len(r.visited) == before { // Get works with an older depot, and can continue in the middle of an object
+		if len(r.visited) == before { // Get can continue in the middle of an object
 			return r.readIndividually(ctx, s, names)
 		}
 	}
@@ -167,9 +165,7 @@ func (r *bulkRead) readObjectOrDir(ctx context.Context, shelf Shelf, name string
 // objects that the key may not delete, and then responds with status 403.
 func DeleteMany(ctx context.Context, shelf Shelf, reservation Reservation, names []string) error {
 	if builtIn, is := shelf.(builtInShelf); is {
-		if err := builtIn.deleteInBulk(ctx, reservation, names); !isNotFound(err) {
-			return err
-		}
+		return builtIn.deleteInBulk(ctx, reservation, names)
 	}
 	for _, name := range names {
 		if err := shelf.Delete(ctx, reservation, name); err != nil {

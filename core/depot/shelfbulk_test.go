@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func TestReadManyGetsAllFromOlderOrInterruptedDepot(t *testing.T) {
+func TestReadManyGetsAllFromInterruptedDepot(t *testing.T) {
 	cutAfterOne := func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		first, _, more := strings.Cut(string(body), "\n")
@@ -25,7 +25,7 @@ func TestReadManyGetsAllFromOlderOrInterruptedDepot(t *testing.T) {
 	for name, c := range map[string]struct {
 		bulk    http.HandlerFunc
 		singles int32
-	}{"older": {http.NotFound, 3}, "interrupted": {cutAfterOne, 0}} {
+	}{"no progress": {func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{") }, 3}, "interrupted": {cutAfterOne, 0}} {
 		t.Run(name, func(t *testing.T) {
 			var singles atomic.Int32
 			mux := http.NewServeMux()

@@ -22,7 +22,7 @@ const (
 // Usage says how full the built-in depot is.
 type Usage struct {
 	SpaceUsage
-	// KeyShares has the limited keys of one team that can write. Released depots omit it.
+	// KeyShares has the limited keys of one team that can write.
 	KeyShares []KeyQuotaUsage `json:"shares,omitempty"`
 	// LowOnInodes means that the disk will soon refuse new files, however many bytes it has left.
 	LowOnInodes bool `json:"low_on_inodes,omitempty"`

@@ -67,46 +67,40 @@ func TestUnreadableArchiveCancelsUploads(t *testing.T) {
 }
 
 func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
-	for name, atOnce := range map[string]int{"current depot": maxParallelPieces, "released depot": 1} {
-		var mu sync.Mutex
-		questions, active, most := 0, 0, 0
-		full := make(chan struct{})
-		markFull := sync.OnceFunc(func() { close(full) })
+	var mu sync.Mutex
+	questions, active, most := 0, 0, 0
+	full := make(chan struct{})
+	markFull := sync.OnceFunc(func() { close(full) })
 
-		count := func(r *http.Request, change int) {
-			mu.Lock()
-			defer mu.Unlock()
-			active += change
-			most = max(most, active)
-			if change > 0 && (r.Method == http.MethodGet || r.Header.Get("Expect") != "") {
-				questions++
-			}
-			if active == atOnce {
-				markFull()
+	count := func(r *http.Request, change int) {
+		mu.Lock()
+		defer mu.Unlock()
+		active += change
+		most = max(most, active)
+		if change > 0 && (r.Method == http.MethodGet || r.Header.Get("Expect") != "") {
+			questions++
+		}
+		if active == maxParallelPieces {
+			markFull()
+		}
+	}
+
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		count(r, 1)
+		defer count(r, -1)
+
+		io.Copy(io.Discard, r.Body)
+		if r.Method == http.MethodPut && strings.HasPrefix(r.URL.Path, PathUploads) {
+			select {
+			case <-full:
+			case <-r.Context().Done():
 			}
 		}
+	}))
 
-		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			count(r, 1)
-			defer count(r, -1)
-
-			io.Copy(io.Discard, r.Body)
-			if atOnce > 1 {
-				w.Header().Set(HeaderParallelUploads, "1")
-			}
-
-			if r.Method == http.MethodPut && strings.HasPrefix(r.URL.Path, PathUploads) {
-				select {
-				case <-full:
-				case <-r.Context().Done():
-				}
-			}
-		}))
-
-		_, err := UploadOrderFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPieceBytes)), false)
-		server.Close()
-		if err != nil || questions != 1 || most != atOnce {
-			t.Errorf("%s: %d extra round trips, %d uploads at once, error %v; want 1 and %d", name, questions, most, err, atOnce)
-		}
+	_, err := UploadOrderFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPieceBytes)), false)
+	server.Close()
+	if err != nil || questions != 0 || most != maxParallelPieces {
+		t.Errorf("%d extra round trips, %d uploads at once, error %v; want 0 and %d", questions, most, err, maxParallelPieces)
 	}
 }

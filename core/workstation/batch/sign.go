@@ -83,7 +83,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 	}
 	if touches := len(alone) + min(len(together), 1); touch && touches > 1 {
 		c.Progress.Notef(
-			"fleet: you will need to touch your security key %d times, because an older agent or plane requires a separate signature for each order", touches)
+			"fleet: you will need to touch your security key %d times, because an older agent requires a separate signature for each order", touches)
 	}
 	if err := c.signTogether(together, "the order for", touch, p.teamRecordDrafts...); err != nil {
 		return err
