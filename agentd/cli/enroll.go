@@ -100,7 +100,7 @@ type enrollDoc struct {
 	Schema           string     `json:"schema"`
 	Status           string     `json:"status"` // waiting | enrolled
 	Code             string     `json:"code,omitempty"`
-	LongCode         string     `json:"long_code,omitempty"` // for fleet approve; omitted if the plane is too old
+	LongCode         string     `json:"long_code,omitempty"` // for fleet approve
 	ApprovalURL      string     `json:"url,omitempty"`
 	ExpiresAt        *wire.Time `json:"expires_at,omitempty"`
 	MachineID        string     `json:"machine,omitempty"`

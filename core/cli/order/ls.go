@@ -245,9 +245,7 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 			local = l.finder.Store.IndexRecords()
 		}
 
-		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.IsVoidedByRestore(o.State, o.Code)
-		wentWrong := o.Failed() || (l.filter.OnlyUnresolved && isIncomplete)
-		if (l.selectedMachineIDs != nil && !l.selectedMachineIDs[o.Machine]) || (l.filter.OnlyFailed && !wentWrong) {
+		if l.selectedMachineIDs != nil && !l.selectedMachineIDs[o.Machine] {
 			return nil
 		}
 
