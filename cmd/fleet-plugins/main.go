@@ -3,7 +3,7 @@
 //
 // The build runs the program as fleet-plugins to list the plugins, create the links and write plugins.lock.
 // agentd runs it to register, update and uninstall the agent, to serve a relayed connection, to apply a patch, and to
-// compress a copy. fleet runs it through sudo, as the gateway.
+// compress a copy. fleet runs it as the gateway of sudo, and as the bridge.
 package main
 
 import "os"

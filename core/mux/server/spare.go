@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -117,7 +118,7 @@ func (p *sparePool) take() net.Conn {
 	for len(p.streams) > 0 {
 		s := p.streams[len(p.streams)-1]
 		p.streams = p.streams[:len(p.streams)-1]
-		if s.isUsable() {
+		if s.isUsable() && ssh.ClaimSpare(s.Conn) {
 			return s
 		}
 		s.Close()
