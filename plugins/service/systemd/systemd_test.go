@@ -41,12 +41,13 @@ run=$(dirname "$0")/../state/${last-}
 alive() { read -r stat 2>/dev/null <"/proc/$1/stat" && [ "${stat#*) Z}" = "$stat" ]; }
 pid() { p=$(cat "$run.pid" 2>/dev/null) && alive "$p" && echo "$p"; }
 exists() { [ -e "$run.loaded" ] || { echo "Unit $last not found." >&2; exit 5; }; }
+setting() { sed -n "s|%h|$(cd "$home" && pwd)|g; s/^$1//p" "$unit"; }
 start() {
 	pid >/dev/null && return 0
-	latch=$(sed -n 's/^ConditionPathExists=!//p' "$unit")
+	latch=$(setting 'ConditionPathExists=!')
 	[ ! -e "$latch" ] || return 0
-	eval "$(sed -n 's/^ExecStartPre=-//p' "$unit")"
-	eval "set -- $(sed -n 's/^ExecStart=//p' "$unit")"
+	eval "$(setting ExecStartPre=-)"
+	eval "set -- $(setting ExecStart=)"
 	"$@" </dev/null >/dev/null 2>&1 &
 	echo $! >"$run.pid"
 }
