@@ -124,8 +124,9 @@ func runAgent(ctx context.Context, c *command.Call, opts runOptions, version str
 	switch {
 	case err == nil:
 		crashguard.RecordCleanExit(d.Data)
-		if rec != nil && rec.Manager == "launchd" && !stopfile.StopLatch(d).IsSet() {
-			return &command.SilentExit{Status: exitSignalled} // launchd restarts the agent only after a nonzero exit (R29)
+		restartsOnlyAfterFailure := rec != nil && (rec.Manager == "launchd" || rec.Manager == "plain")
+		if restartsOnlyAfterFailure && !stopfile.StopLatch(d).IsSet() {
+			return &command.SilentExit{Status: exitSignalled} // R29
 		}
 	case errors.Is(err, agent.ErrReexec):
 		crashguard.ResetCrashCount(d.Data)

@@ -206,10 +206,13 @@ func TestStoppedAgentThatStaysUpSendsNoCheckIns(t *testing.T) { // R29
 	}
 }
 
-func TestSignalMakesLaunchdRestartAgent(t *testing.T) { // R29
+func TestSignalMakesLaunchdRestartAgent(t *testing.T) { testSignalLeadsToRestart(t, "launchd") } // R29
+func TestSignalMakesPlainRestartAgent(t *testing.T)   { testSignalLeadsToRestart(t, "plain") }   // R29
+
+func testSignalLeadsToRestart(t *testing.T, manager string) {
 	t.Parallel()
 	m, _, _ := installed(t)
-	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "launchd"})
+	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: manager})
 	if err := errors.Join(os.WriteFile(m.data+"/service.json", b, 0o600), os.Symlink("run", m.data+"/guard.started")); err != nil {
 		t.Fatal(err)
 	}
