@@ -26,8 +26,9 @@ type ServiceManager interface {
 	// give the same files. fleet shows, compares and writes the files, and removes them
 	// later. Render must return an error if the files cannot express the spec exactly.
 	Render(ctx context.Context, f Facts, s Spec) (Rendered, error)
-	// Reload makes the service manager read the files that fleet wrote or removed. It may also start or restart
-	// the service, provided that the agent stays down while Spec.Latch exists.
+	// Reload makes the service manager read the files that fleet wrote or removed. The next Restart must use
+	// the changed files. Reload may also start or restart the service, provided that the agent stays down while
+	// Spec.Latch exists.
 	Reload(ctx context.Context, h Host, s Spec) error
 	// Enable makes the service start when the machine boots. fleet writes the files before it calls Enable. If the
 	// service cannot start at boot, Enable returns an error that explains why and wraps ErrUnsupported. fleet shows

@@ -107,6 +107,7 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 		"fleet-service-bad-litter":      {"the plugin leaves nothing behind"},
 		"fleet-service-bad-hoard":       {"the plugin leaves nothing behind"},
 		"fleet-service-bad-mortal":      {"the service restarts after a crash"},
+		"fleet-service-bad-content":     {"the service restarts after exit code 0"},
 		"fleet-probe-bad-call-unlisted": {"findings have a known code, a detail and a remedy"},
 		"fleet-probe-bad-crash":         {"the plugin starts in time"},
 	}

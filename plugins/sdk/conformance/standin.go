@@ -20,21 +20,23 @@ func (s fakeGuardAndSession) pathOf(name string) string {
 	return path.Join(s.originalSpec.DataDir, "conformance-"+name)
 }
 
-// wrapper starts one process as agentd starts a session, in a process group of its own, and then becomes the agent.
+// wrapper starts one process as agentd starts a session, in a process group of its own, and then becomes the agent. Its first
+// argument tells the revisions of the service's files apart.
 const wrapper = `#!/bin/sh
 if [ ! -e "$0.pid" ]; then
   if command -v setsid >/dev/null; then detach=setsid; else set -m; detach=; fi
   $detach sleep 300 </dev/null >/dev/null 2>&1 &
   echo $! >"$0.pid"
 fi
-echo $$ >>"$0.starts"
+echo $$ "$1" >>"$0.starts"
+shift
 exec "$@"
 `
 
 // wrappedSpec returns the spec to register.
-func (s fakeGuardAndSession) wrappedSpec() sdk.Spec {
+func (s fakeGuardAndSession) wrappedSpec(revision string) sdk.Spec {
 	spec := s.originalSpec
-	spec.Argv = append([]string{s.pathOf("wrapper")}, spec.Argv...)
+	spec.Argv = append([]string{s.pathOf("wrapper"), revision}, spec.Argv...)
 	return spec
 }
 
@@ -71,29 +73,57 @@ func (s fakeGuardAndSession) awaitFakeSession(ctx context.Context, h sdk.Host) e
 	}
 }
 
-// checkCrashRestart kills the agent, and returns an error unless the service manager starts it again. The service has started
-// twice so far. The process ID comes from the wrapper, because Status may report that of a supervisor.
-func (s fakeGuardAndSession) checkCrashRestart(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
+// agentStart is one run of the wrapper. The process ID comes from there, because Status may report that of a supervisor.
+type agentStart struct{ pid, revision string }
+
+// awaitStarts waits until the agent has started at least n times, and returns all starts.
+func (s fakeGuardAndSession) awaitStarts(ctx context.Context, h sdk.Host, n int) ([]agentStart, error) {
+	for {
+		var starts []agentStart
+		b, _, err := h.ReadFile(ctx, s.pathOf("wrapper.starts"), 0)
+		for line := range strings.Lines(string(b)) {
+			pid, revision, _ := strings.Cut(strings.TrimSpace(line), " ")
+			starts = append(starts, agentStart{pid, revision})
+		}
+		if len(starts) >= n {
+			return starts, nil
+		}
+		if !waitPollDelay(ctx) {
+			return nil, errors.Join(errors.New("Spec.Argv was not executed"), err)
+		}
+	}
+}
+
+// checkRespawn sends a signal to the agent, and returns an error unless the service manager starts it again. The service has
+// started at least twice so far. "event" says what the signal stands for.
+func (t *testService) checkRespawn(ctx context.Context, signal, event string) error {
 	ctx, cancel := context.WithTimeout(ctx, respawnTimeout)
 	defer cancel()
 
-	killed := 0 // the number of starts before the crash
+	before, err := t.standIns.awaitStarts(ctx, t.host, 2)
+	if err != nil {
+		return err
+	}
+	kill := sdk.Command{Argv: []string{"/bin/sh", "-c", `kill -s "$0" "$1"`, signal, before[len(before)-1].pid}}
+	if _, err := sdk.Output(ctx, t.host, kill); err != nil {
+		return fmt.Errorf("cannot kill the service's process: %w", err)
+	}
+
 	for {
-		st := status()
-		b, _, _ := h.ReadFile(ctx, s.pathOf("wrapper.starts"), 0)
-		switch pids := strings.Fields(string(b)); {
-		case killed == 0 && len(pids) >= 2:
-			killed = len(pids)
-			if _, err := sdk.Output(ctx, h, sdk.Command{Argv: []string{"/bin/sh", "-c", `kill -KILL "$0"`, pids[killed-1]}}); err != nil {
-				return fmt.Errorf("cannot kill the service's process: %w", err)
-			}
-		case killed > 0 && len(pids) > killed && st.State == sdk.StateRunning:
+		st, _ := t.manager.Status(ctx, t.host, t.spec)
+		if now, _ := t.standIns.awaitStarts(ctx, t.host, 0); len(now) > len(before) && st.State == sdk.StateRunning {
 			return nil
 		}
-
 		if !waitPollDelay(ctx) {
-			return fmt.Errorf("the service is not running %v after a crash; the service manager must restart the agent whenever it exits", respawnTimeout)
+			return fmt.Errorf("the service is not running %v after %s; the service manager must restart the agent whenever it exits", respawnTimeout, event)
 		}
+	}
+}
+
+// awaitSignalHandlers gives an agent that has just started the time to handle SIGTERM. Before that, it would not exit with 0.
+func awaitSignalHandlers(ctx context.Context) {
+	for range 5 {
+		waitPollDelay(ctx)
 	}
 }
 
