@@ -14,7 +14,8 @@ import (
 // file with mode 0755, owned by root in ScopeSystem, and let the service manager run it as that owner.
 //
 // The script creates Spec.RuntimeDir, switches to Spec.User, waits while Spec.Latch exists, redirects output to
-// Spec.LogFile, runs the guard, and replaces itself with the agent. Root opens no file that the account can write.
+// Spec.LogFile, and runs the agent as its child, so that it can tell the guard how the agent ended. It passes on signals,
+// exits with the agent's status, and takes the agent with it if it is killed. Root opens no file that the account can write.
 //
 // Set Detection.LatchAware, and have Status report StateStopped while the latch exists, because only the script is running
 // then. StartScript returns the error of [Spec.Check] for an invalid spec.
@@ -48,6 +49,10 @@ func StartScript(f Facts, s Spec) ([]byte, error) {
 const makeRuntimeDir = "(umask 022 && mkdir -p %[1]s) && mkdir -p -m 700 %[2]s && chown -h %[3]s %[2]s || exit\n"
 
 // startAgent defines the part that runs as the account. Its arguments are the latch, the log, the guard and Spec.Argv.
+//
+// Only a parent can tell SIGKILL from a crash. The script cannot report its own death, so it reports SIGKILL in advance. A
+// second child holds the other end of a pipe, and kills the agent if the script dies first. The script replaces itself with
+// the agent if it has no guard or no pipe, or if systemd expects a notification from the main process.
 const startAgent = `start='
 while [ -e "$1" ]; do sleep 2; done
 log=$2 guard=$3
@@ -55,8 +60,22 @@ shift 3
 if [ -f "$log" ] && [ "$(wc -c <"$log")" -gt 1048576 ]; then mv -f "$log" "$log.old"; fi
 (umask 077 && true >>"$log") 2>/dev/null || log=/dev/null
 exec </dev/null >>"$log" 2>&1
-[ ! -f "$guard" ] || /bin/sh "$guard" starting
-exec "$@"'
+[ -f "$guard" ] || exec "$@"
+/bin/sh "$guard" starting
+pipe=$guard.pipe
+[ -z "${NOTIFY_SOCKET-}" ] && rm -f "$pipe" && mkfifo -m 600 "$pipe" || exec "$@"
+exec 8<>"$pipe" 9<"$pipe"
+rm -f "$pipe"
+/bin/sh "$guard" ended KILL
+"$@" 8>&- 9<&- &
+agent=$!
+{ trap "" HUP TERM; read -r _ <&9 || kill -s KILL $agent; } 8>&- &
+for signal in HUP INT QUIT ABRT TERM USR1 USR2; do trap "signalled=1; kill -s $signal $agent" $signal; done
+while signalled=; wait $agent; status=$?; [ -n "$signalled" ] && [ $status -gt 128 ]; do last=$status; done
+[ $status != 127 ] || status=${last-127}
+echo >&8
+/bin/sh "$guard" ended $status
+exit $status'
 `
 
 // switchAccount must not fork, so that the service manager's signals reach the agent. The su of util-linux forks, but that

@@ -153,7 +153,15 @@ func TestRunitTemplateOverSSH(t *testing.T) { // R4, R29, R40
 	if agent := w.install(h, "dana", "box", "--scope", "system").Machine.Agent; agent.ServiceManager != "runit" {
 		t.Fatalf("want the service manager runit, got %+v", agent)
 	}
-	w.sh(h, "root", "test -L /var/service/fleet-agent-dana && test -L /var/lib/fleet-agent/dana/guard.started")
+	w.sh(h, "root", "test -L /var/service/fleet-agent-dana")
+
+	t.Log("SIGKILL does not count as a crash")
+	for _, victim := range []string{"pgrep -x agentd", "cat /etc/sv/fleet-agent-dana/supervise/pid"} {
+		old := strings.TrimSpace(w.sh(h, "root", "pgrep -x agentd"))
+		w.sh(h, "root", "kill -KILL $("+victim+")")
+		w.nothing(h, "root", "pgrep -x agentd | grep -x "+old+"; pgrep -x agentd >/dev/null || echo down; readlink /var/lib/fleet-agent/dana/guard.crashes")
+	}
+	w.awaitCheckIn("box")
 
 	t.Log("the agent returns after a crash, and stays stopped after a boot")
 	w.sh(h, "root", "kill -ABRT $(cat /etc/sv/fleet-agent-dana/supervise/pid)")
