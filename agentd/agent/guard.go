@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/crashguard"
 	"fleet.example/fleet/core/install/servicestate"
@@ -79,26 +78,49 @@ func (a *Agent) rollbackWarning() *wire.Blocker {
 		return nil
 	}
 
-	left := r.FromIDPrefix
+	var left artifact.Contents
 	versions := filepath.Join(a.Dirs.Data, agentpath.VersionsDir)
 	installed, _ := os.ReadDir(versions) // without the directory, the warning has the version's hash
 	for _, dir := range installed {
 		if strings.HasPrefix(dir.Name(), r.FromIDPrefix) {
-			left = cmp.Or(enroll.VersionIn(filepath.Join(versions, dir.Name())), left)
+			left = artifact.ReadContents(filepath.Join(versions, dir.Name()))
 		}
 	}
 
+	running := artifact.ReadContents(a.programDir)
+	running.AgentVersion = a.Version
+	return describeRollback(r, left, running)
+}
+
+// describeRollback returns the warning for a rollback. "left" is empty if that version is gone.
+func describeRollback(r *crashguard.Rollback, left, running artifact.Contents) *wire.Blocker {
+	from, to := cmp.Or(left.AgentVersion, r.FromIDPrefix), running.AgentVersion
+	changes := left.DescribePluginChanges(running, "")
+	if left.AgentVersion == "" {
+		changes = ""
+	}
+
+	result := "rolled back to version " + to
+	switch {
+	case from == to && changes != "":
+		result = "rolled back its plugins: " + changes
+	case from == to:
+		result = "rolled back to the previous build of that version"
+	case changes != "":
+		result += ", and " + changes
+	}
+
 	b := &wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn,
-		Detail: "version " + left + " kept crashing, so the machine rolled back to version " + a.Version,
+		Detail: "version " + from + " kept crashing",
 		Remedy: "check the service log for the cause, then run fleet update MACHINE with a working version"}
-	if r.ExitedInUpdate {
-		b.Detail = "version " + left + " did not keep running after the update, so the machine rolled back to version " + a.Version
-	}
-
-	if r.ProgramDamaged {
-		b.Detail = "the executable of version " + left + " is damaged, so the machine rolled back to version " + a.Version
+	switch {
+	case r.ProgramDamaged:
+		b.Detail = "the executable of version " + from + " is damaged"
 		b.Remedy = "check the machine's disk, then run fleet update MACHINE"
+	case r.ExitedInUpdate:
+		b.Detail = "version " + from + " did not keep running after the update"
 	}
 
+	b.Detail += ", so the machine " + result
 	return b
 }

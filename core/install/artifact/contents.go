@@ -131,6 +131,27 @@ func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
 	return changes
 }
 
+// DescribePluginChanges says how the plugins changed from c to next, or returns "". "manager" is the agent's service manager.
+func (c Contents) DescribePluginChanges(next Contents, manager string) string {
+	var changes []string
+	for _, p := range c.Plugins {
+		switch now := next.Plugin(p.Name); {
+		case now.Name == "" && p.Name == "service-"+manager:
+			changes = append(changes, "removed "+p.String()+", which manages the agent's service")
+		case now.Name == "":
+			changes = append(changes, "removed "+p.String())
+		case now.SHA256 != p.SHA256:
+			changes = append(changes, "replaced "+p.String()+" with "+now.String())
+		}
+	}
+	for _, p := range next.Plugins {
+		if !c.HasPlugin(p.Name) {
+			changes = append(changes, "added "+p.String())
+		}
+	}
+	return strings.Join(changes, "; ")
+}
+
 // IsNewerPluginVersion is like IsNewerVersion for the versions of a plugin, which can have any form. Other forms than
 // MAJOR.MINOR.PATCH are compared as text in which numbers count by their value.
 func IsNewerPluginVersion(a, b string) bool {
