@@ -52,7 +52,7 @@ const makeRuntimeDir = "(umask 022 && mkdir -p %[1]s) && mkdir -p -m 700 %[2]s &
 //
 // Only a parent can tell SIGKILL from a crash. The script cannot report its own death, so it reports SIGKILL in advance. A
 // second child holds the other end of a pipe, and kills the agent if the script dies first. The script replaces itself with
-// the agent if it has no guard or no pipe, or if systemd expects a notification from the main process.
+// the agent if it has no guard or no pipe, or if systemd runs it and expects a notification from the main process.
 const startAgent = `start='
 while [ -e "$1" ]; do sleep 2; done
 log=$2 guard=$3
@@ -62,8 +62,9 @@ if [ -f "$log" ] && [ "$(wc -c <"$log")" -gt 1048576 ]; then mv -f "$log" "$log.
 exec </dev/null >>"$log" 2>&1
 [ -f "$guard" ] || exec "$@"
 /bin/sh "$guard" starting
+[ -z "${NOTIFY_SOCKET-}" ] || ! grep -qsx systemd "/proc/$PPID/comm" || exec "$@"
 pipe=$guard.pipe
-[ -z "${NOTIFY_SOCKET-}" ] && rm -f "$pipe" && mkfifo -m 600 "$pipe" || exec "$@"
+rm -f "$pipe" && mkfifo -m 600 "$pipe" || exec "$@"
 exec 8<>"$pipe" 9<"$pipe"
 rm -f "$pipe"
 /bin/sh "$guard" ended KILL

@@ -61,6 +61,7 @@ func TestStartScriptTellsGuardHowAgentEnded(t *testing.T) { // R29
 
 			// The script defines its traps just before it first waits.
 			cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", strings.Replace(string(script), "while signalled=;", "echo 0 >&3; while signalled=;", 1))
+			cmd.Env = append(os.Environ(), "NOTIFY_SOCKET=/inherited/from/supervisor")
 			cmd.ExtraFiles = []*os.File{w}
 			if err := errors.Join(cmd.Start(), w.Close(), r.SetReadDeadline(time.Now().Add(time.Minute))); err != nil {
 				t.Fatal(err)
