@@ -2,6 +2,7 @@ package artifact
 
 import (
 	"encoding/json"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -193,6 +194,8 @@ const CodePluginKept = "plugin_kept"
 // CheckPluginsKept returns an error if a machine that goes from c to next loses a plugin, or gets an older version of a plugin,
 // without permission (R4). Nothing permits the removal of `manager`, the service manager that runs the agent.
 func (c Contents) CheckPluginsKept(next Contents, manager string, allowed AllowedPluginLosses) error {
+	var losses []string
+	var needed AllowedPluginLosses
 	for _, p := range c.Plugins {
 		to := next.Plugin(p.Name)
 		switch {
@@ -201,13 +204,22 @@ func (c Contents) CheckPluginsKept(next Contents, manager string, allowed Allowe
 				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install); " +
 					"to change the service manager, run fleet install with --service-manager")
 		case to.Name == "" && !slices.Contains(allowed.Remove, p.Name):
-			return fault.New(fault.Refused, CodePluginKept, "this would remove plugin %s from the machine", p).
-				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install), or update with --remove-plugin %s", p.Name)
+			losses = append(losses, fmt.Sprintf("this would remove plugin %s from the machine", p))
+			needed.Remove = append(needed.Remove, p.Name)
 		case to.Name != "" && IsNewerPluginVersion(p.Version, to.Version) && !slices.Contains(allowed.Downgrade, p.Name):
-			return fault.New(fault.Refused, CodePluginKept, "plugin %s would be downgraded to version %s", p, to.Version).
-				WithHint("install the newer plugin on your workstation, or update with --downgrade-plugin %s", p.Name)
+			losses = append(losses, fmt.Sprintf("plugin %s would be downgraded to version %s", p, to.Version))
+			needed.Downgrade = append(needed.Downgrade, p.Name)
 		}
 	}
+	if losses == nil {
+		return nil
+	}
 
-	return nil
+	// The hint has all flags, so that the next attempt is not refused for another plugin.
+	install := "install the plugin on your workstation, including a build for the machine (fleet help plugin install)"
+	if needed.Remove == nil {
+		install = "install the newer plugin on your workstation"
+	}
+	return fault.New(fault.Refused, CodePluginKept, "%s", strings.Join(losses, "; ")).
+		WithHint("%s, or update with %s", install, strings.Join(needed.UpdateFlags(), " "))
 }

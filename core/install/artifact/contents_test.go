@@ -2,6 +2,7 @@ package artifact
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/fault"
@@ -39,6 +40,19 @@ func TestCheckPluginsKept(t *testing.T) { // R4
 		if (fault.CodeOf(err) == CodePluginKept) != c.refused {
 			t.Errorf("%+v: CheckPluginsKept: got %v, want a refusal only for a kept plugin", c, err)
 		}
+	}
+}
+
+func TestKeptPluginHintWorksAsPrinted(t *testing.T) { // R4
+	machine := Contents{Plugins: []wire.MachinePlugin{{Name: "probe-a"}, {Name: "probe-b"}, {Name: "service-c"}}}
+	hint := fault.Of(machine.CheckPluginsKept(Contents{}, "c", AllowedPluginLosses{})).Hint
+	if strings.Contains(hint, "--remove-plugin") {
+		t.Errorf("no flag removes the service manager, but the hint is %q", hint)
+	}
+
+	hint = fault.Of(machine.CheckPluginsKept(Contents{}, "systemd", AllowedPluginLosses{})).Hint
+	if !strings.HasSuffix(hint, " --remove-plugin probe-a --remove-plugin probe-b --remove-plugin service-c") {
+		t.Errorf("got the hint %q, want a flag for each plugin", hint)
 	}
 }
 
