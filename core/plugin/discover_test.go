@@ -247,6 +247,24 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	nothingLeft(t, d)
 }
 
+func TestReplacedPluginIsListedAsRefused(t *testing.T) { // R40
+	c, _ := home(t)
+	p, err := c.Install(timeoutContext(t, 30*time.Second), filepath.Join(built(t), "fleet-probe-acme"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := stateOf(t, c, p.Path); got.State != plugin.StateTaken {
+		t.Errorf("before the change: got %+v", got)
+	}
+
+	if err := os.WriteFile(p.Path, []byte("#!/bin/sh\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if got := stateOf(t, c, p.Path); got.State != plugin.StateRefused || !strings.HasSuffix(got.Why, "fleet plugin install "+p.Path) {
+		t.Errorf("after the change: got %+v", got)
+	}
+}
+
 func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 	c, d := home(t)
 	withOwn(t, d)

@@ -63,13 +63,47 @@ type PathDoc struct {
 func (c *Catalog) List() (ListDoc, error) {
 	found, tried, err := c.Discover()
 	doc := ListDoc{Schema: SchemaPlugins, Plugins: []PluginDoc{}, SearchedPaths: []PathDoc{}}
+	altered := c.alteredPlugins(found)
 	for _, f := range found {
+		if why, ok := altered[f.Path]; ok {
+			f.State, f.StateReason = StateRefused, why
+		}
 		doc.Plugins = append(doc.Plugins, f.doc())
 	}
+
 	for _, t := range tried {
+		if why, ok := altered[t.Path]; ok && t.State == StateTaken {
+			t.State, t.Why = StateRefused, why
+		}
 		doc.SearchedPaths = append(doc.SearchedPaths, PathDoc(t))
 	}
 	return doc, err
+}
+
+// alteredPlugins returns, by path, why plugins that Discover took would fail the check of their hash.
+func (c *Catalog) alteredPlugins(found []Candidate) map[string]string {
+	altered := map[string]string{}
+	checked := map[string]error{} // all first-party plugins are links to one program
+	for _, f := range found {
+		if f.State != StateTaken {
+			continue
+		}
+
+		real, _ := filepath.EvalSymlinks(f.Path)
+		key := real + f.LockEntry.SHA256
+		if _, ok := checked[key]; !ok {
+			checked[key] = c.VerifyHash(f)
+		}
+
+		switch err := fault.Of(checked[key]); {
+		case err == nil:
+		case err.Code == CodeAltered:
+			altered[f.Path] = "it has changed since it was recorded in plugins.lock; " + err.Hint
+		default:
+			altered[f.Path] = "it cannot be read"
+		}
+	}
+	return altered
 }
 
 func (f Candidate) doc() PluginDoc {
