@@ -68,7 +68,7 @@ func (f *probeFailures) blockers() []wire.Blocker {
 	detail := strings.Join(reasons, "; ")
 	detail = strings.ToValidUTF8(detail[:min(len(detail), maxFailureDetail)], "")
 	return []wire.Blocker{{Code: wire.CodeProbeFailed, Severity: severity, Detail: detail,
-		Remedy: "repair or remove the probe, then run fleet probe MACHINE; orders can still start in the meantime"}}
+		Remedy: "repair or remove the probe, then run fleet probe MACHINE"}}
 }
 
 // FailedProbes returns the sorted names of the probes that failed in the last run.
