@@ -202,6 +202,19 @@ func TestRunitTemplateOverSSH(t *testing.T) { // R4, R29, R40
 		t.Errorf("want the script's error and no normal exits of plugins, got %s", log)
 	}
 
+	t.Log("if the workstation's plugin crashes in Restart, the agent runs under the old files")
+	const restart = "	// After a crash, runsv"
+	const crash = "	if sh(ctx, h, s, `sv -w 20 force-stop \"$1\"`) == nil {\npanic(`a bug`)\n}\n" + restart
+	w.installTemplate("fleet-service-runit", "4.0.0", restart, crash)
+	w.fails(1, "was rolled back", "update", "box")
+	w.sh(h, "root", lastLine+" | grep 2.0.0 && pgrep -x agentd")
+
+	t.Log("if it cannot start the agent at all, the hint does")
+	w.installTemplate("fleet-service-runit", "5.0.0", restart, crash, "return sh(ctx, h, s, supervised+`sv up \"$1\"`)", "panic(`a bug`)")
+	w.fails(1, "the agent is not running; to start it, run: fleet start", "update", "box")
+	w.must("fleet", "start", "box")
+	w.installRunit("2.0.0")
+
 	t.Log("uninstall finds the service although the agent's files are gone")
 	w.must("fleet", "stop", "box")
 	w.nothing(h, "root", "pgrep -x agentd")
@@ -238,6 +251,25 @@ func TestServiceFilesFollowTheVersion(t *testing.T) { // R4
 	if log := w.must("fleet", "logs", "box", "-n", "200"); !strings.Contains(log, "main.manager.Render") {
 		t.Errorf("the stack is missing: %s", log)
 	}
+
+	t.Log("the machine returns with its own plugin, if the new one crashes whenever it starts the agent")
+	w.installTemplate("fleet-service-acme", "4.0.0", "Slice=acme.slice\n", "Slice=acme.slice\nNice=1\n",
+		`_, err := systemctl(ctx, h, "restart", unit(s))`, `_, err := systemctl(ctx, h, "stop", unit(s)); if err == nil { panic("in Restart") }`,
+		`_, err := systemctl(ctx, h, "start", unit(s))`, `var err error; if err == nil { panic("in Start") }`)
+	w.fails(1, "was rolled back", "update", "box")
+	w.sh(h, "dana", "grep -q 1.0.0 $(dirname $(readlink /proc/$(pgrep -u dana -o -x agentd)/exe))/plugins.lock")
+
+	t.Log("a crash in Status fails the update, although the files are the same")
+	w.installTemplate("fleet-service-acme", "5.0.0", "	p := map[string]string{}", "	var p map[string]string")
+	w.fails(1, "cannot read the status of the agent's service", "update", "box")
+
+	t.Log("an order to uninstall fails if the plugin would crash")
+	w.installTemplate("fleet-service-acme", "6.0.0", `	return m.unlessAbsent(ctx, h, s, "disable", "--now", unit(s))`, `	panic("in Disable")`)
+	w.must("fleet", "update", "box")
+	if r := w.run("fleet", "uninstall", "box", "--or-order"); r.exit == 0 || !strings.Contains(r.out+r.err, "in Disable") {
+		t.Errorf("want the crash, got %s", r)
+	}
+	w.must("fleet", "rollback", "box")
 
 	t.Log("a colleague without the plugin uninstalls with the machine's copy")
 	w.must("fleet", "plugin", "rm", "service-acme")

@@ -68,7 +68,7 @@ func (uninstall) FinishAfterOrders(ctx context.Context, o *batch.Client, ordered
 	if len(left) > 0 {
 		o.Progress.Notef("not deleted at the plane: %s", phrase.JoinNamesTruncated(left))
 		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "some agents have not confirmed the uninstall").
-			WithHint("run fleet delete once you know that the agent is gone; with an older agent, an uninstall looks like a shutdown"))
+			WithHint("if an agent still checks in, its removal failed, and fleet logs shows why; run fleet delete only once you know that it is gone"))
 	}
 
 	return failure

@@ -1,6 +1,7 @@
 package maintain
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -41,6 +42,7 @@ const (
 //
 //	apply VERSION   for an installer, which holds the install lock
 //	undo-overwrite  for the same installer, if its update fails after apply has overwritten edits
+//	restart         for an installer that returns to the version in --plugin-of
 //	catch-up        for the agent, if the files may not be those of its version
 //	watch           the main process of the recovery service
 //	recover         undoes an interrupted change
@@ -52,6 +54,7 @@ func ServiceStepMain(args []string, version string, openLog func(data string) io
 	f.StringVar(&step.Dirs.Data, "data", "", "absolute path of the agent's data `directory`")
 	f.StringVar(&step.Dirs.Runtime, "runtime", "", "absolute path of the `directory` of the agent's sockets")
 	f.StringVar(&req.SwitchToManager, "manager", "", "switch to the service manager with this `name`")
+	f.StringVar(&req.VersionID, "plugin-of", "", "restart with the plugin of this `version`") // older programs reject it quietly
 	f.BoolVar(&req.Unattended, "unattended", false, "change nothing without a recovery service")
 	f.BoolVar(&req.OverwriteEdits, "overwrite", false, "replace edited files, and keep backups")
 	f.BoolVar(&step.RetryFailed, "retry", false, "catch up even if an earlier attempt failed")
@@ -63,7 +66,7 @@ func ServiceStepMain(args []string, version string, openLog func(data string) io
 		return awaitStepThenRecover(step, stderr)
 	}
 
-	req.VersionID = f.Arg(1)
+	req.VersionID = cmp.Or(f.Arg(1), req.VersionID)
 	// The step must finish even if its caller or the agent is stopped.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGINT, syscall.SIGTERM)
 	dropFleetVariables()
@@ -87,7 +90,7 @@ func ServiceStepMain(args []string, version string, openLog func(data string) io
 		log.Error("cannot update the service files", "error", err)
 	case outcome.OutdatedWarning != nil:
 		log.Warn(outcome.OutdatedWarning.Detail)
-	case outcome.Applied:
+	case outcome.Applied && f.Arg(0) != "restart":
 		log.Info("restarted the agent with new service files")
 	}
 
@@ -111,6 +114,8 @@ func runServiceAction(ctx context.Context, step steps.LocalServiceStep, action s
 	switch action {
 	case "apply":
 		return step.Apply(ctx, req)
+	case "restart":
+		return step.RestartService(ctx, req.VersionID)
 	case "undo-overwrite":
 		return steps.ServiceOutcome{}, step.RestoreEditedFiles(ctx)
 	case "catch-up":

@@ -47,7 +47,10 @@ func (c VersionChange) restartAndAwaitCheckIn(ctx context.Context, restartAgent 
 	}
 
 	err := c.Runner.RunStep(ctx, stepRestart, func(ctx context.Context) (bool, string, error) {
-		if c.AgentDown {
+		switch {
+		case c.AgentDown && c.isRollback:
+			return false, "by the service manager", c.Inst.restartAsEarlierVersion(ctx, c.TargetVersion, c.FallbackVersion)
+		case c.AgentDown:
 			return false, "by the service manager", c.Inst.restartService(ctx)
 		}
 		return false, "", restartAgent(ctx)
@@ -131,7 +134,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 
 		st, err := c.Inst.AgentStatus(ctx)
 		if err != nil || st.ArtifactHash != c.FallbackVersion { // restart unless agentd is already back on the former version
-			if err := c.Inst.restartService(ctx); err != nil {
+			if err := c.Inst.restartAsEarlierVersion(ctx, c.FallbackVersion, c.TargetVersion); err != nil {
 				return false, "", err
 			}
 		}
@@ -146,10 +149,15 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		return false, c.FallbackVersion, nil
 	})
 	if err != nil {
-		return fmt.Errorf("%w; rollback to the previous version failed: %w", why, err)
+		err = fmt.Errorf("%w; rollback to the previous version failed: %w", why, err)
+	} else {
+		err = fault.New(fault.Failure, codeRolledBack, "the new version failed, so the machine was rolled back to the previous version: %w", why)
 	}
 
-	return fault.New(fault.Failure, codeRolledBack, "the new version failed, so the machine was rolled back to the previous version: %w", why)
+	if c.AgentDown { // the change is not what stopped it
+		return err
+	}
+	return c.Inst.withStoppedAgentHint(ctx, err)
 }
 
 // recentMachineTime returns a moment shortly before the present on the machine's clock, whose offset is known only roughly.

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/plugins/sdk"
 )
 
 // LockForRemoval is like LockAndLoad, but it also accepts a full disk, and finds a service without a record.
@@ -164,6 +165,29 @@ func (inst *Installation) UnregisterService(ctx context.Context) (bool, string, 
 	}
 
 	return false, rendered.Unit, osservice.SyncFileSystems(ctx, inst.RemoteShell)
+}
+
+// rehearseRemoval returns an error if a vendor's plugin crashes when it removes a service that does not exist. An order reports
+// its result before the real removal, whose failure would come too late.
+func (inst *Installation) rehearseRemoval(ctx context.Context) error {
+	current, err := inst.ReadCurrentVersion(ctx)
+	if err != nil || inst.ManagerPlugin == nil || !current.HasPlugin("service-"+inst.ManagerName()) {
+		return nil
+	}
+
+	s := inst.AgentService()
+	s.Spec.Name = strings.Replace(s.Spec.Name, "agent", "absent", 1)
+	s.Spec.Latch = path.Join(s.Spec.DataDir, agentpath.ServiceDir, agentpath.StopLatchFile)
+	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
+	if err == nil && st.State == sdk.StateAbsent { // otherwise the plugin may ignore the name, and stop the agent
+		err = s.Manager.Disable(ctx, s.Host, s.Spec)
+	}
+	if !pluginCrashed(err) {
+		return nil
+	}
+
+	return fault.New(fault.Failure, fault.CodeOf(err), "cannot remove the agent's service: %w", err).
+		WithHint("update the machine to a version of the plugin that works, or roll it back, and then uninstall again")
 }
 
 // UnregisterOrSelfUninstall is like UnregisterService. If the workstation does not have the plugin, it lets the machine

@@ -61,7 +61,7 @@ type ServiceRequest struct {
 // ServiceOutcome is the result of the step. fleet-plugins prints it for the installers of other versions, so it may only
 // gain fields.
 type ServiceOutcome struct {
-	Applied         bool          `json:"applied,omitempty"`  // the agent restarted under new files
+	Applied         bool          `json:"applied,omitempty"`  // the agent restarted under new files, or for the action "restart"
 	OutdatedWarning *wire.Blocker `json:"outdated,omitempty"` // why the old files stay
 	EditBackups     []string      `json:"backups,omitempty"`  // the copies of the edited files that were overwritten
 	AddedReviveLine bool          `json:"added_revive_line,omitempty"`

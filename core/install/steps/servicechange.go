@@ -227,6 +227,12 @@ func (c *serviceChange) restoreOldConfig(ctx context.Context) error {
 		defer c.inst.deps.CloseManager(s.Manager)
 		err = c.enableAndRestart(ctx, s, c.oldConfig)
 	}
+	if pluginBroke(err) { // on the workstation, this is the plugin that has just failed
+		if s, err = c.launchServicePlugin(ctx, c.oldConfig); err == nil {
+			defer c.inst.deps.CloseManager(s.Manager)
+			err = c.inst.restartWithoutRestartCall(ctx, s)
+		}
+	}
 	if err == nil {
 		err = c.inst.awaitCheckInAfterRestart(ctx, before)
 	}

@@ -3,6 +3,7 @@ package steps
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -67,6 +68,9 @@ func (s LocalServiceStep) Apply(ctx context.Context, req ServiceRequest) (Servic
 
 	var outcome ServiceOutcome
 	if err = c.renderNextConfig(ctx); err == nil {
+		err = c.checkStatusCall(ctx)
+	}
+	if err == nil {
 		outcome, err = c.run(ctx)
 	}
 
@@ -79,6 +83,29 @@ func (s LocalServiceStep) Apply(ctx context.Context, req ServiceRequest) (Servic
 	}
 
 	return outcome, err
+}
+
+// checkStatusCall returns an error if the new plugin crashes in Status, which an update with the same files would not call. A
+// crash that the machine's other version has too must not prevent updates.
+func (c *serviceChange) checkStatusCall(ctx context.Context) error {
+	callStatus := func(l serviceConfig) error {
+		s, err := c.launchServicePlugin(ctx, l)
+		if err != nil {
+			return err
+		}
+		defer c.inst.deps.CloseManager(s.Manager)
+		_, err = s.Manager.Status(ctx, s.Host, s.Spec)
+		return err
+	}
+
+	err := callStatus(c.nextConfig)
+	if !pluginCrashed(err) {
+		return nil
+	}
+	if other := c.possibleWriterVersions[0]; !c.switchesManager() && pluginCrashed(callStatus(c.recordedConfig(other))) {
+		return nil
+	}
+	return fmt.Errorf("cannot read the status of the agent's service: %w", err)
 }
 
 // UndoInterruptedChange undoes an interrupted change.
