@@ -28,6 +28,16 @@ func linesSince(t *testing.T, r *Recorder, since time.Time) string {
 	return out.String()
 }
 
+func TestStopNamesUserInRecordAndLog(t *testing.T) {
+	var log strings.Builder
+	r := recordWith(t, "")
+	r.Logger = hclog.New(&hclog.LoggerOptions{Output: &log})
+	r.AddAgentStartOrStop(WithActor(t.Context(), wire.Actor{Name: "dana", NameSource: wire.SourceClaimed}), "stop")
+	if got := linesSince(t, r, time.Time{}); !strings.Contains(got, `"dana"`) || !strings.Contains(log.String(), "stop: user=dana source=claimed") {
+		t.Errorf("the record has %q, and the log %q", got, log.String())
+	}
+}
+
 func TestFullRecordLosesOldestLines(t *testing.T) {
 	line := `{"kind":"session","argv":["` + strings.Repeat("x", 8000) + "\"]}\n"
 	r := recordWith(t, "{\"kind\":\"oldest\"}\n"+strings.Repeat(line, wire.MaxActivityRecordBytes/len(line)))

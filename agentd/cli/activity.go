@@ -3,15 +3,18 @@ package cli
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/activitylog"
+	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // actorContextAndRecorder returns the activity record, and a context with the person who runs this command. These commands
@@ -30,7 +33,12 @@ func actorContextAndRecorder(ctx context.Context, c *command.Call, d agentpath.D
 		by.NameSource = wire.SourceClaimed
 	}
 
-	return activitylog.WithActor(ctx, by), activitylog.NewRecorder(d.Data, hclog.NewNullLogger())
+	return activitylog.WithActor(ctx, by), activitylog.NewRecorder(d.Data, agentLogger(d))
+}
+
+// agentLogger returns a logger that appends to the agent's log.
+func agentLogger(d agentpath.Dirs) hclog.Logger {
+	return hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.NewWriter(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 }
 
 // trackSignerChanges returns the function that records and announces what has happened to the signers since this call.

@@ -12,12 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
@@ -26,7 +23,6 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
-	"fleet.example/fleet/core/text/printable"
 )
 
 // Only a running agent can tell the plane how an order ended. An uninstall that runs as an order
@@ -147,7 +143,7 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 		return err
 	}
 
-	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.NewWriter(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
+	log := agentLogger(d)
 	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
 	if opts.undrainOnFailure {
 		err = errors.Join(err, postToAgent(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
