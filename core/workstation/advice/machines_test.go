@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -49,6 +50,32 @@ func TestStuckMachineNamesOrderThatMissedItsWindow(t *testing.T) {
 		steps := f.stuckOrderSteps(exampleMachine{nameOrIDArg: "web"})
 		if got := steps[len(steps)-1].Command; got != "fleet order cancel web/patch" {
 			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
+
+func TestMachineApprovedOnPageGetsItsRemainingSteps(t *testing.T) { // R7
+	m := exampleMachine{Machine: wire.Machine{Labels: map[string]string{"role": "till"}}, nameOrIDArg: "kiosk"}
+	const save = "fleet team save --all"
+	onPage := []string{"fleet host audience kiosk ADDRESS", "fleet team sync kiosk", "fleet label kiosk role=till"}
+	for _, c := range []struct {
+		hasKey bool
+		owner  string // empty for the caller
+		want   []string
+	}{
+		{false, "", append(slices.Clone(onPage), save)},
+		{false, "mo", append([]string{save}, onPage...)},
+		{true, "", []string{save}},
+	} {
+		f := Facts{Team: &Team{HasKeyOfMachineNotInTeam: c.hasKey}}
+		var got []string
+		for _, step := range f.addToTeamSteps(m, remedy.Step{Command: save, WhoToAsk: c.owner}) {
+			if step.Command != "" {
+				got = append(got, step.Command)
+			}
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }
