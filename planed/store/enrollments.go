@@ -36,6 +36,14 @@ func (e *AlreadyAdmittedError) Error() string {
 	return "this installation is already admitted as " + e.Machine + ", and its credential works"
 }
 
+// AlreadyDecidedError means that this browser session has recently approved or denied the code, as after a double tap or a
+// reload. Other sessions get ErrNoCode (R7).
+type AlreadyDecidedError struct {
+	Machine string // the ID of the admitted machine, or "" after a denial
+}
+
+func (*AlreadyDecidedError) Error() string { return "this session has already decided on the code" }
+
 // EnrollmentDecision is what a person decided about a waiting machine.
 type EnrollmentDecision struct {
 	By           machine.Requester

@@ -72,6 +72,14 @@ func (s *Core) tryEnrollmentCode(t *tx, code secret.Digest, by machine.Requester
 		return nil, nil, err
 	}
 
+	recent, err := t.recentCode(by.SessionDigest, code)
+	if err != nil {
+		return nil, nil, err
+	}
+	if recent != nil && recent.IsDecided {
+		return nil, &store.AlreadyDecidedError{Machine: recent.MachineID}, nil
+	}
+
 	g, _, err := getRecord[wrongCodeRecord](t.Tx, Guesses, by.Person)
 	if err != nil {
 		return nil, nil, err
@@ -82,6 +90,13 @@ func (s *Core) tryEnrollmentCode(t *tx, code secret.Digest, by machine.Requester
 	}
 	if r := t.FindAndPinEnrollment(code, now); r != nil {
 		return r, nil, nil
+	}
+
+	if recent != nil { // repeating a wrong code is no new guess
+		return nil, store.ErrNoCode, nil
+	}
+	if err := t.rememberCode(by.SessionDigest, enteredCode{Digest: hexDigest(code)}); err != nil {
+		return nil, nil, err
 	}
 
 	g.GuessedAt = g.GuessedAt.Add(now.UTC())
@@ -132,7 +147,11 @@ func (s *Core) DecideEnrollment(ctx context.Context, d store.EnrollmentDecision)
 			}
 		}
 
+		decided := enteredCode{Digest: hexDigest(d.CodeDigest), IsDecided: true}
 		if !d.Approve {
+			if err := t.rememberCode(d.By.SessionDigest, decided); err != nil {
+				return o, err
+			}
 			t.RemoveEnrollment(r)
 			return o, t.AppendAudit(audit.Event{At: d.At, Actor: d.By.AuditActor, Action: "enroll.deny", Subject: "enrollment", Detail: detail})
 		}
@@ -147,6 +166,11 @@ func (s *Core) DecideEnrollment(ctx context.Context, d store.EnrollmentDecision)
 		if did.Outcome == machinecred.AdmitInUse {
 			o.refusal = &store.AlreadyAdmittedError{Machine: did.Row.ID}
 			return o, nil // nothing was written, so there is nothing to roll back
+		}
+
+		decided.MachineID = did.Row.ID
+		if err := t.rememberCode(d.By.SessionDigest, decided); err != nil {
+			return o, err
 		}
 
 		o.AdmitResult = did

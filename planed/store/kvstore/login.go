@@ -39,6 +39,8 @@ type sessionRecord struct {
 	SecurityKeyTouched bool      `json:"touched,omitempty"` // the person touched a security key to log in
 	CreatedAt          time.Time `json:"created_at"`
 	ExpiresAt          time.Time `json:"expires_at"`
+	// RecentCodes is set only for browser sessions. The latest comes first.
+	RecentCodes []enteredCode `json:"codes,omitempty"`
 }
 
 type invitationRecord struct {

@@ -3,6 +3,7 @@ package kvstore
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/secret"
@@ -144,4 +145,33 @@ func (s *Core) RedeemSignInLink(ctx context.Context, link, session secret.Digest
 	}
 
 	return out, nil
+}
+
+// enteredCode is what became of a code that a browser has sent. Browsers repeat requests, and any replica may get the repetition.
+type enteredCode struct {
+	Digest    hexDigest `json:"code"`
+	IsDecided bool      `json:"decided,omitempty"` // otherwise the code was wrong
+	MachineID string    `json:"machine,omitempty"` // set if it was approved
+}
+
+// maxRecentCodes limits sessionRecord.RecentCodes.
+const maxRecentCodes = 16
+
+// recentCode returns what the session remembers of a code, or nil.
+func (t *tx) recentCode(session, code secret.Digest) (*enteredCode, error) {
+	r, _, err := getRecord[sessionRecord](t.Tx, Sessions, session.Hex())
+	if i := slices.IndexFunc(r.RecentCodes, func(c enteredCode) bool { return c.Digest == hexDigest(code) }); i >= 0 {
+		return &r.RecentCodes[i], nil
+	}
+	return nil, err
+}
+
+// rememberCode adds a code to a browser session, and does nothing for other sessions.
+func (t *tx) rememberCode(session secret.Digest, c enteredCode) error {
+	r, _, err := getRecord[sessionRecord](t.Tx, Sessions, session.Hex())
+	if err != nil || r.Kind != kindWeb {
+		return err
+	}
+	r.RecentCodes = append([]enteredCode{c}, r.RecentCodes[:min(len(r.RecentCodes), maxRecentCodes-1)]...)
+	return t.Put(Sessions, []byte(session.Hex()), mustJSON(r))
 }
