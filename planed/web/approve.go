@@ -1,15 +1,19 @@
 package web
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
@@ -21,9 +25,18 @@ func (p *Pages) showApprovalCodeForm(w http.ResponseWriter, _ *http.Request, v s
 }
 
 // showApprovalError explains why a code did not work. Used, expired, refused and unknown
-// codes look the same (R7).
-func (p *Pages) showApprovalError(w http.ResponseWriter, v signedInUser, err error) {
+// codes look the same (R7), except to the browser that has used the code: it gets its result again.
+func (p *Pages) showApprovalError(w http.ResponseWriter, r *http.Request, v signedInUser, err error) {
+	if decided, ok := errors.AsType[*store.AlreadyDecidedError](err); ok {
+		p.showDecision(w, r, v, decided.Machine)
+		return
+	}
+
 	out := pageData{Title: "Approve a machine", Person: v.Person, Token: p.csrfToken(v), Form: "code", Bad: true}
+	if code := typedCode(r); len(code) <= maxEchoedCode {
+		out.Code = code
+	}
+
 	status := http.StatusServiceUnavailable
 	var blocked *store.TooManyGuessesError
 
@@ -52,6 +65,14 @@ func (p *Pages) showApprovalError(w http.ResponseWriter, v signedInUser, err err
 	p.render(w, status, out)
 }
 
+// maxEchoedCode is the length of the longest text that stays in the field for the code. The long code is longer, and a secret.
+const maxEchoedCode = 16
+
+// typedCode returns the form's code without the spaces that pasting adds.
+func typedCode(r *http.Request) string {
+	return strings.Join(strings.Fields(r.PostFormValue("code")), "")
+}
+
 // handleCodeLookup handles POST /approve/look.
 func (p *Pages) handleCodeLookup(w http.ResponseWriter, r *http.Request, v signedInUser) {
 	p.showApprovalReview(w, r, v, nil)
@@ -59,10 +80,10 @@ func (p *Pages) handleCodeLookup(w http.ResponseWriter, r *http.Request, v signe
 
 // showApprovalReview shows the waiting machine. If the submitted form was invalid, it also shows the error.
 func (p *Pages) showApprovalReview(w http.ResponseWriter, r *http.Request, v signedInUser, wrong error) {
-	d, normal, _ := enroll.DigestCode(r.PostFormValue("code"))
+	d, normal, _ := enroll.DigestCode(typedCode(r))
 	req, err := p.Store.LookUpCode(r.Context(), d, v.requester(), p.Now())
 	if err != nil {
-		p.showApprovalError(w, v, err)
+		p.showApprovalError(w, r, v, err)
 		return
 	}
 
@@ -88,16 +109,8 @@ func (p *Pages) showApprovalReview(w http.ResponseWriter, r *http.Request, v sig
 
 // handleApproveOrDeny handles POST /approve/decide.
 func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v signedInUser) {
-	d, normal, _ := enroll.DigestCode(r.PostFormValue("code"))
+	d, normal, _ := enroll.DigestCode(typedCode(r))
 	dec := store.EnrollmentDecision{By: v.requester(), At: p.Now(), CodeDigest: d, Approve: r.PostFormValue("decision") == "approve"}
-	done := pageData{
-		Title:   "Denied",
-		Person:  v.Person,
-		Token:   p.csrfToken(v),
-		Form:    "code",
-		Message: "The machine was denied. It is told only that its request was denied or has expired.",
-	}
-
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
 		p.render(w, http.StatusBadRequest, pageData{
@@ -119,6 +132,9 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 			p.showApprovalReview(w, r, v, err)
 			return
 		}
+		if !p.requireFreeName(w, r, v, dec) {
+			return
+		}
 	}
 
 	if p.ChargeApprovalRateLimit != nil {
@@ -132,23 +148,103 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 
 	did, err := p.Store.DecideEnrollment(r.Context(), dec)
 	if err != nil {
-		p.showApprovalError(w, v, err)
+		p.showApprovalError(w, r, v, err)
 		return
 	}
 
+	admitted := ""
 	if dec.Approve {
-		done.Title, done.Machine = "Admitted", did.Row.ID
-		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
-		if len(did.Request.SealedAudienceKey) > 0 {
-			done.Message += " Before you send its first order, run the fleet host audience command that the machine prints. It accepts orders only from the signers in its bundle."
+		admitted = did.Row.ID
+	}
+	p.showDecision(w, r, v, admitted)
+}
+
+// requireFreeName reports whether no other machine has the name of an approval. Otherwise it responds.
+func (p *Pages) requireFreeName(w http.ResponseWriter, r *http.Request, v signedInUser, dec store.EnrollmentDecision) bool {
+	holders, err := p.machinesNamed(r.Context(), dec.MachineName)
+	if err == nil && len(holders) == 0 {
+		return true
+	}
+
+	var req enroll.Request
+	if err == nil {
+		req, err = p.Store.LookUpCode(r.Context(), dec.CodeDigest, dec.By, dec.At)
+	}
+	if err != nil {
+		p.showApprovalError(w, r, v, err)
+		return false
+	}
+
+	for _, row := range holders {
+		if row.InstallationDigest != req.InstallationDigest { // a machine that asks again keeps its record
+			p.showApprovalReview(w, r, v, fmt.Errorf("machine %s is already named %s; choose another name, or first rename or delete that machine",
+				row.ID, row.Name))
+			return false
 		}
-		if p.hasDuplicateName(r, did.Row) {
-			done.Message += " Another machine also has the name " + did.Row.Name +
-				". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"
+	}
+	return true
+}
+
+// machinesNamed returns up to two machines with this name.
+func (p *Pages) machinesNamed(ctx context.Context, name string) (rows []machine.Row, err error) {
+	if name == "" {
+		return nil, nil
+	}
+
+	sel := p.withPolicyAndNow(store.Selection{Name: name})
+	found, err := p.Store.FindMachines(ctx, sel, wire.MachineSortKey{}, 2)
+	if err != nil {
+		return nil, err
+	}
+
+	err = p.Store.ReadMachines(ctx, sel, found, func(row *machine.Row) error {
+		rows = append(rows, *row)
+		return nil
+	})
+	return rows, err
+}
+
+// admittedMachine is what the page says about a machine after its approval.
+type admittedMachine struct {
+	ID           string
+	NameOrID     string // fleet host audience signs a name for the team only if the user types it
+	LabelCommand string // confirms its labels for the team, or "" if it has none
+}
+
+// showDecision shows the result of an approval, or of a denial if machineID is "".
+func (p *Pages) showDecision(w http.ResponseWriter, r *http.Request, v signedInUser, machineID string) {
+	done := pageData{Title: "Denied", Person: v.Person, Token: p.csrfToken(v), Form: "code",
+		Message: "The machine was denied. It is told only that its request was denied or has expired."}
+	if machineID == "" {
+		p.render(w, http.StatusOK, done)
+		return
+	}
+
+	done.Title, done.Machine = "Admitted", &admittedMachine{ID: machineID, NameOrID: machineID}
+	done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
+	if row, err := p.Store.Machine(r.Context(), machineID); err == nil { // the approval stands even without these details
+		if namesakes, _ := p.machinesNamed(r.Context(), row.Name); len(namesakes) > 1 {
+			done.Message += " Another machine also has the name " + row.Name +
+				". Delete that machine, or rename the new one: fleet rename " + row.ID + " NAME"
+		} else if row.Name != "" {
+			done.Machine.NameOrID = row.Name
 		}
+		done.Machine.LabelCommand = labelCommand(done.Machine.NameOrID, row.Labels)
 	}
 
 	p.render(w, http.StatusOK, done)
+}
+
+// labelCommand returns the command that sets the labels that a machine has, or "".
+func labelCommand(nameOrID string, labels map[string]string) string {
+	if len(labels) == 0 {
+		return ""
+	}
+	args := []string{"fleet", "label", nameOrID}
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		args = append(args, key+"="+labels[key])
+	}
+	return printable.ShellCommand(args...)
 }
 
 // parseNameAndLabels reads the machine's name and labels from the approval form.
@@ -169,10 +265,4 @@ func parseNameAndLabels(r *http.Request) (name string, labels map[string]string,
 	}
 
 	return name, labels, naming.CheckLabels(labels)
-}
-
-// hasDuplicateName reports whether another machine has the same name.
-func (p *Pages) hasDuplicateName(r *http.Request, row *machine.Row) bool {
-	found, _ := p.Store.FindMachines(r.Context(), p.withPolicyAndNow(store.Selection{Name: row.Name}), wire.MachineSortKey{}, 2)
-	return row.Name != "" && len(found) > 1
 }

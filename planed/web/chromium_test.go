@@ -5,14 +5,19 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"flag"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 
 	"fleet.example/fleet/contrib/test/tier"
@@ -76,7 +81,11 @@ func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	_, err := chromedp.RunResponse(b.ctx, steps...)
 	must(b.t, err)
+	b.checkPage(name, text)
+}
 
+func (b tab) checkPage(name, text string) {
+	b.t.Helper()
 	got, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](`document.querySelector("main").innerText`))
 	if err != nil || !strings.Contains(got, text) {
 		b.t.Fatalf("%s: want %q, got %q (%v)", name, text, got, err)
@@ -122,6 +131,7 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 		return
 	}
 	s := newSite(t)
+	link := s.addSlowLink()
 	b := s.chromium()
 	expired := s.link("dana").Reveal()
 	s.smallFleet()
@@ -155,4 +165,85 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 	b.reach("long-audit", "nightly-deployment", click(`nav a[href="/audit"]`))
 	b.reach("long-batches", unnamedRun, click(`nav a[href="/batches"]`))
 	b.reach("signed-out", "You are signed out", click("header button"))
+	b.reach("not-found", "no page at this address", chromedp.Navigate(s.srv.URL+"/machine"))
+	s.tapTwiceOnSlowLink(b, link)
+}
+
+func (s *site) tapTwiceOnSlowLink(b tab, link *slowLink) {
+	_, err := chromedp.Call(b.ctx, page.SetBypassCSP, page.SetBypassCSPParams{Enabled: true}) // for doubleTap
+	must(s.t, err)
+	b.reach("sign-in", "Sign in as dana", chromedp.Navigate(s.srv.URL+"/web/sign-in?link="+s.link("dana").Reveal()))
+	b.doubleTap(link, "button.main", "overview-again", "Needs attention")
+
+	b.reach("code", "Code on the machine", click(`nav a[href="/approve"]`))
+	b.reach("review", "They have not been verified", enter("#code", "  "+s.waiting(box)+" "), click("button.main"))
+	b.doubleTap(link, "[value=deny]", "denied", "The machine was denied")
+
+	b.reach("review", "They have not been verified", enter("#code", s.waiting(box)), click("button.main"))
+	b.reach("name-in-use", "already named till-1", enter("#name", "till-1"), enter("#labels", "env=shop"), click("[value=approve]"))
+	must(s.t, chromedp.Do(b.ctx, enter("#name", "0")))
+	b.doubleTap(link, "[value=approve]", "admitted", "fleet host audience")
+	b.reach("admitted", "fleet host audience", chromedp.Reload())
+	if n := s.countAudited("person.wrong_code"); n != 0 {
+		s.t.Errorf("got %d wrong codes, want none", n)
+	}
+
+	staysInBrowser, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](
+		`code.value = "Q1BV-TDN8-7Q2M-X9TA-04RW-NE5C-K3VD"; !code.checkValidity()`))
+	if err != nil || !staysInBrowser {
+		s.t.Errorf("the browser would send the long code (%v)", err)
+	}
+
+	s.stop("web-1")
+	b.reach("stopped", "was ready", chromedp.Navigate(s.srv.URL+"/machines?name=web*"))
+	must(s.t, chromedp.Do(b.ctx, chromedp.EmulateViewport(400, 560)))
+	row, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](`document.querySelector("tbody tr").innerText`))
+	if err != nil || !strings.Contains(row, "stopped") || strings.Contains(row, "present") {
+		s.t.Errorf("on a phone, the stopped machine reads %q (%v)", row, err)
+	}
+}
+
+// slowLink can lose the response to a form, so that a second tap comes after the plane has handled the first.
+type slowLink struct {
+	http.Handler
+	holdsNext atomic.Bool
+	handled   chan struct{}
+}
+
+func (s *site) addSlowLink() *slowLink {
+	l := &slowLink{Handler: s.srv.Config.Handler, handled: make(chan struct{}, 1)}
+	s.srv.Config.Handler = l
+	return l
+}
+
+func (l *slowLink) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch {
+	case r.URL.Path == "/handled":
+		select {
+		case <-l.handled:
+		case <-r.Context().Done():
+		}
+	case r.Method == http.MethodPost && l.holdsNext.Swap(false):
+		l.Handler.ServeHTTP(httptest.NewRecorder(), r)
+		l.handled <- struct{}{}
+		<-r.Context().Done() // the second tap makes the browser give up the first request
+	default:
+		l.Handler.ServeHTTP(w, r)
+	}
+}
+
+// doubleTap presses a button twice. The page does that itself, because Chromium takes no commands during a navigation.
+func (b tab) doubleTap(l *slowLink, selector, name, text string) {
+	b.t.Helper()
+	l.holdsNext.Store(true)
+	_, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](fmt.Sprintf(`{
+		const button = document.querySelector(%q)
+		button.addEventListener("click", () => fetch("/handled").then(() => button.click()), {once: true})
+		true
+	}`, selector)))
+	must(b.t, err)
+
+	_, err = chromedp.Run(b.ctx, chromedp.WaitEvent(page.LoadEventFired, func(page.EventLoadEventFired) bool { return true }, click(selector)))
+	must(b.t, err)
+	b.checkPage(name, text)
 }

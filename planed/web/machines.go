@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
@@ -80,17 +82,80 @@ func (p *Pages) withPolicyAndNow(sel store.Selection) store.Selection {
 	return sel
 }
 
-// findMachines returns at most limit machines. If there are more, next is the cursor for the following page.
-func (p *Pages) findMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (all []wire.Machine, next string, err error) {
-	sortKeys, err := p.Store.FindMachines(ctx, p.withPolicyAndNow(sel), after, limit+1)
+// findMachines returns at most limit machines of the selection that also pass a test, which can be nil. If there are more, next is
+// the cursor for the following page.
+func (p *Pages) findMachines(
+	ctx context.Context, sel store.Selection, matches func(*wire.Machine) bool, after wire.MachineSortKey, limit int,
+) (all []wire.Machine, next string, err error) {
+	for size := limit + 1; ; size = wire.MaxPageSize {
+		sortKeys, err := p.Store.FindMachines(ctx, p.withPolicyAndNow(sel), after, size)
+		if err != nil {
+			return nil, "", err
+		}
+		found, err := p.readMachines(ctx, sel, sortKeys)
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return nil, "", err
+		}
+
+		all = append(all, slices.DeleteFunc(found, func(m wire.Machine) bool { return matches != nil && !matches(&m) })...)
+		if len(all) > limit {
+			return all[:limit], wire.MachineSortKey{Name: all[limit-1].Name, ID: all[limit-1].ID}.String(), nil
+		}
+		if len(sortKeys) < size {
+			return all, "", nil
+		}
+		after = sortKeys[size-1]
+	}
+}
+
+// parseNameFilter reads words as fleet ls does: the start of a name or ID, a pattern, a range or a list. It narrows sel as far as the
+// store's index helps, and returns the test for the rest.
+func parseNameFilter(text string, sel *store.Selection) (func(*wire.Machine) bool, error) {
+	var names []string
+	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ", ", ",")) {
+		expanded, err := nameset.Expand(word)
+		if err != nil {
+			return nil, err
+		}
+		if !strings.ContainsAny(word, "*?[,") {
+			expanded = []string{word + "*"}
+		}
+		if names = append(names, expanded...); len(names) > nameset.MaxNames {
+			return nil, errors.New("too many names")
+		}
+	}
+
+	patterns := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !nameset.HasWildcard(name) })
+	if len(patterns) > maxPatterns {
+		return nil, errors.New("too many patterns")
+	}
+
+	if len(names) == 1 {
+		prefix, _, _ := strings.Cut(strings.ReplaceAll(names[0], "?", "*"), "*")
+		if sel.NamePrefix = prefix; strings.HasPrefix(prefix, wire.MachineIDPrefix) {
+			sel.NamePrefix, sel.NameOrIDPrefix = "", prefix
+		}
+	}
+
+	named := nameMatcher(names)
+	return func(m *wire.Machine) bool {
+		matchesID := func(pattern string) bool {
+			return strings.HasPrefix(pattern, wire.MachineIDPrefix) && nameset.Match(pattern, m.ID)
+		}
+		return len(names) == 0 || named(m) || slices.ContainsFunc(patterns, matchesID)
+	}, nil
+}
+
+// parseLabelFilter is like parseNameFilter, for the selector of fleet ls.
+func parseLabelFilter(text string, sel *store.Selection) (func(*wire.Machine) bool, error) {
+	plain, sets, err := wire.SplitLabelSets(text)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
-	if len(sortKeys) > limit {
-		sortKeys, next = sortKeys[:limit], sortKeys[limit-1].String()
-	}
-	all, err = p.readMachines(ctx, sel, sortKeys)
-	return all, next, err
+	sel.Labels, err = wire.ParseSelector(plain)
+	return func(m *wire.Machine) bool {
+		return !slices.ContainsFunc(sets, func(s wire.LabelSetCondition) bool { return !s.Match(m.Labels) })
+	}, err
 }
 
 func (p *Pages) readMachines(ctx context.Context, sel store.Selection, sortKeys []wire.MachineSortKey) (all []wire.Machine, err error) {
@@ -124,14 +189,19 @@ func (p *Pages) machineListData(r *http.Request, _ signedInUser) (_ any, err err
 	}
 
 	sel := stateFilters[i].selection
-	if sel.NamePrefix, sel.Owner = out.Name, out.Owner; strings.HasPrefix(out.Name, wire.MachineIDPrefix) {
-		sel.NamePrefix, sel.NameOrIDPrefix = "", out.Name
+	sel.Owner = out.Owner
+	hasName, err := parseNameFilter(out.Name, &sel)
+	if err != nil {
+		return out, &pageError{http.StatusBadRequest, "The name filter must have the form till, till-*, web[1-3] or a,b."}
 	}
 
-	if sel.Labels, err = wire.ParseSelector(strings.ReplaceAll(out.Labels, ", ", ",")); err != nil {
-		return out, &pageError{http.StatusBadRequest, "The label filter must have the form env=prod,role!=db."}
+	hasLabels, err := parseLabelFilter(out.Labels, &sel)
+	if err != nil {
+		return out, &pageError{http.StatusBadRequest, "The label filter must have the form env=prod,role!=db, gpu, !gpu or env in (a,b)."}
 	}
-	if out.Machines, out.Next, err = p.findMachines(r.Context(), sel, after, pageRows); out.Next != "" {
+
+	matches := func(m *wire.Machine) bool { return hasName(m) && hasLabels(m) }
+	if out.Machines, out.Next, err = p.findMachines(r.Context(), sel, matches, after, pageRows); out.Next != "" {
 		out.Next = nextPageQuery(r, "after", out.Next)
 	}
 

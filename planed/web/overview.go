@@ -1,7 +1,9 @@
 package web
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/alertkind"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/attention"
@@ -28,7 +31,7 @@ type overviewPage struct {
 	store.Counts
 	Problems    []alertkind.Problem // of the server
 	Attention   []machineCard
-	Stragglers  map[string][]wire.Machine // by the kind of material
+	Stragglers  map[string]machineCard // by the kind of material
 	Failed      []failureGroup
 	FailedCount int
 	Stuck       []wire.MachineSortKey
@@ -44,11 +47,49 @@ type machineCard struct {
 	Title, Link string
 	Count       int
 	Machines    []wire.Machine
+
+	releaseProblemByID map[string]string
+}
+
+// cardRow is one machine on a card.
+type cardRow struct {
+	wire.Machine
+	Class, Summary string
+}
+
+// Rows returns the machines with their most important state. A machine with a problem is never just ready.
+func (c machineCard) Rows() (rows []cardRow) {
+	for _, m := range c.Machines {
+		state := displayState(m)
+		row := cardRow{m, state, state}
+		blocker := slices.IndexFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return b.Blocks() })
+		warning := slices.IndexFunc(m.Readiness.Blockers, isConcern)
+
+		switch {
+		case state == wire.Blocked && blocker >= 0:
+			row.Summary = m.Readiness.Blockers[blocker].Code
+		case state == "silent":
+			row.Summary = "last check-in " + ago(m.LastCheckAgeS)
+		case state != wire.Ready:
+		case warning >= 0:
+			row.Class, row.Summary = "warned", m.Readiness.Blockers[warning].Code
+		case c.releaseProblemByID[m.ID] != "":
+			row.Class, row.Summary = "warned", c.releaseProblemByID[m.ID]
+		}
+
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// isConcern reports whether a blocker or warning puts a machine among those that need attention.
+func isConcern(b wire.Blocker) bool {
+	return slices.ContainsFunc(attention.IndexedConcernKinds, func(k alertkind.Kind) bool { return k.MachineConcern.BlockerFilter == b.Code })
 }
 
 func (p *Pages) buildMachineCard(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c machineCard, err error) {
 	c = machineCard{Title: title, Link: "/machines?" + query.Encode(), Count: count}
-	c.Machines, _, err = p.findMachines(ctx, sel, wire.MachineSortKey{}, cardRows)
+	c.Machines, _, err = p.findMachines(ctx, sel, nil, wire.MachineSortKey{}, cardRows)
 	return c, err
 }
 
@@ -111,8 +152,49 @@ func (p *Pages) overviewData(r *http.Request, v signedInUser) (_ any, err error)
 		return nil, err
 	}
 
-	out.Groups, err = p.labelGroupCards(ctx, stats, out.By)
-	return out, err
+	if out.Groups, err = p.labelGroupCards(ctx, stats, out.By); err != nil {
+		return nil, err
+	}
+
+	return out, p.addReleaseProblems(ctx, out, v)
+}
+
+// addReleaseProblems adds cards for the machines that no order will bring to their version, and marks them on all cards.
+func (p *Pages) addReleaseProblems(ctx context.Context, out *overviewPage, v signedInUser) error {
+	list, err := p.readReleases(ctx, v)
+	if err != nil {
+		return err
+	}
+
+	problemByID := map[string]string{}
+	for _, release := range list.Releases {
+		for _, kind := range []struct{ standing, title string }{
+			{releasestate.Failed, "Failed to install %s"},
+			{releasestate.Behind, "Behind on %s, with no order"},
+		} {
+			machines := release.stranded[kind.standing]
+			for _, m := range machines {
+				problemByID[m.ID] = cmp.Or(problemByID[m.ID], kind.standing)
+			}
+			if len(machines) == 0 {
+				continue
+			}
+
+			slices.SortFunc(machines, wire.MachineSortKey.Compare)
+			c := machineCard{Title: fmt.Sprintf(kind.title, release.Latest.Name), Link: "/releases", Count: len(machines)}
+			if c.Machines, err = p.readMachines(ctx, store.Selection{}, machines[:min(len(machines), cardRows)]); err != nil {
+				return err
+			}
+			out.Attention = append(out.Attention, c)
+		}
+	}
+
+	for _, cards := range [][]machineCard{out.Attention, out.Groups} {
+		for i := range cards {
+			cards[i].releaseProblemByID = problemByID
+		}
+	}
+	return nil
 }
 
 // failureGroup stands for the orders of one batch that have failed in the same way.
@@ -189,8 +271,8 @@ func (p *Pages) addAttentionCards(ctx context.Context, out *overviewPage, finder
 }
 
 // rotationStragglers returns, for each rotation in progress, the first few machines that still use the old version.
-func (p *Pages) rotationStragglers(ctx context.Context) (map[string][]wire.Machine, error) {
-	all := map[string][]wire.Machine{}
+func (p *Pages) rotationStragglers(ctx context.Context) (map[string]machineCard, error) {
+	all := map[string]machineCard{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
 		s, err := p.Store.RotationState(ctx, kind)
 		if err != nil {
@@ -213,9 +295,11 @@ func (p *Pages) rotationStragglers(ctx context.Context) (map[string][]wire.Machi
 		if len(sortKeys) == 0 {
 			continue
 		}
-		if all[kind], err = p.readMachines(ctx, store.Selection{}, sortKeys[:min(len(sortKeys), cardRows)]); err != nil {
+		machines, err := p.readMachines(ctx, store.Selection{}, sortKeys[:min(len(sortKeys), cardRows)])
+		if err != nil {
 			return nil, err
 		}
+		all[kind] = machineCard{Machines: machines}
 	}
 
 	return all, nil

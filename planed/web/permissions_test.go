@@ -38,6 +38,8 @@ var pagePermissions = []struct{ route, path, shows, allowed string }{
 	{"GET /audit", "/audit", "dana", fullUsers},
 	{"GET /persons", "/persons", "dana", fullUsers},
 	{"GET /approve", "/approve", pathLook, fullUsers},
+	{"GET /approve/look", "/approve/look", pathLook, fullUsers},
+	{"GET /approve/decide", "/approve/decide", pathLook, fullUsers},
 	{"POST /approve/look", "/approve/look", "Is this your machine?", fullUsers},
 	{"POST /approve/decide", "/approve/decide", "Admitted", fullUsers},
 	{"POST /web/sign-out", "/web/sign-out", "You are signed out", activeUsers},

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"strings"
@@ -25,6 +26,8 @@ type shownRelease struct {
 
 	latestRing *shownVersionRing
 	goodRings  []*shownVersionRing // the latest first
+	// stranded has the machines that are not at the right version, and that no order will bring there, by their standing.
+	stranded map[string][]wire.MachineSortKey
 }
 
 // shownVersionRing is a version with its selection.
@@ -59,6 +62,7 @@ type releaseMachine struct {
 func newShownRelease(r order.Release, closed bool) *shownRelease {
 	shown := &shownRelease{Release: releasestate.Release{Latest: *r.LatestVersion.Release, LatestOnTrial: !closed}, latestRing: newShownRing(r.LatestVersion)}
 	shown.Scope = shown.latestRing.Scope
+	shown.stranded = map[string][]wire.MachineSortKey{}
 	var floor int64
 	for _, about := range r.GoodVersions {
 		if about.Release.Number < floor {
@@ -173,6 +177,12 @@ func (r *shownRelease) countMachine(m *wire.Machine, orders []wire.OrderRecord) 
 		stands.State = stands.StateWhileFrozen(has)
 	}
 
+	isLeftBehind := stands.State == releasestate.Behind && stands.OpenOrFailedOrder == nil && (stands.NeedsLastGood || stands.NeedsNewTrialOrder)
+	hasJoined := m.Presence != wire.Never // the others have a card of their own
+	if hasJoined && (isLeftBehind || stands.State == releasestate.Failed) {
+		r.stranded[stands.State] = append(r.stranded[stands.State], wire.MachineSortKey{Name: m.Name, ID: m.ID})
+	}
+
 	r.All++
 	g := &r.Groups[slices.Index(standings, stands.State)]
 	g.Count++
@@ -200,8 +210,13 @@ type releaseList struct{ Releases []*shownRelease }
 
 // releaseListData handles GET /releases.
 func (p *Pages) releaseListData(r *http.Request, v signedInUser) (any, error) {
+	return p.readReleases(r.Context(), v)
+}
+
+// readReleases returns the releases that are in use, with their machines.
+func (p *Pages) readReleases(ctx context.Context, v signedInUser) (*releaseList, error) {
 	now := p.Now()
-	found, err := p.Store.Releases(r.Context(), v.requester(), now)
+	found, err := p.Store.Releases(ctx, v.requester(), now)
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +241,7 @@ func (p *Pages) releaseListData(r *http.Request, v signedInUser) (any, error) {
 		}
 	}
 
-	err = p.Store.EachMachine(r.Context(), func(row *machine.Row) error {
+	err = p.Store.EachMachine(ctx, func(row *machine.Row) error {
 		m := row.View(p.MachinePolicy, p.Store.Epoch(), now)
 		for _, has := range m.Releases {
 			inUse[has.Name] = true

@@ -95,6 +95,8 @@ func TestPagesShowRelease(t *testing.T) {
 	b.do("GET", "/machines", nil).shows(t, http.StatusOK, "unhealthy release/till=v4 fails 0s ago till=v4")
 	overview := b.do("GET", "/", nil)
 	overview.shows(t, http.StatusOK, "Failed orders 4 release till=v4 on kiosk-004, kiosk-005, kiosk-006 and 1 more exit code 1 in the verify phase, undone")
+	overview.shows(t, http.StatusOK, "Failed to install till 4 kiosk-003 failed", "Behind on till, with no order 1 kiosk-100 behind",
+		"Others 2 db-1 ready kiosk-100 behind", "Only fleet on a member's workstation checks the team")
 	if strings.Contains(overview.body, naming.SilenceLabel) {
 		t.Error("the overview groups by the allowed silence")
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +54,35 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 
 	must(s.t, err)
 	return id
+}
+
+// stop lets a running machine report that a user has stopped it.
+func (s *site) stop(name string) {
+	s.t.Helper()
+	rows, err := s.pages.machinesNamed(s.t.Context(), name)
+	must(s.t, err)
+	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{}}
+	must(s.t, json.Unmarshal([]byte(`{"lifecycle":{"state":"stopping","reason":"person"}}`), body))
+	_, err = s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: rows[0].ID, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
+		CheckIn: machine.CheckIn{
+			Presented:  machine.Bearer(secret.FromString(name).Digest()),
+			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
+			BodyDigest: [16]byte{2},
+			At:         s.clock.Now(),
+		}})
+	must(s.t, err)
+}
+
+func TestStoppedMachineIsNotGreen(t *testing.T) {
+	s := newSite(t)
+	id := s.running("box", "")
+	s.stop("box")
+	b := s.signedIn("dana")
+	for _, path := range []string{"/", "/machines", "/machines/" + id} {
+		if body := b.do("GET", path, nil).body; strings.Contains(body, `"is-ready"`) || strings.Contains(body, `"is-present"`) {
+			t.Errorf("%s: %s", path, body)
+		}
+	}
 }
 
 // smallFleet adds a silent machine, a blocked one, one with a failed order, and some without problems.
@@ -142,7 +172,7 @@ func TestViewsNeedSessionAndEscapeReports(t *testing.T) {
 		dana.do("GET", path, nil).shows(t, 400, "does not contain a valid")
 	}
 
-	dana.do("GET", "/machines?labels=prod", nil).shows(t, 400, "env=prod")
+	dana.do("GET", "/machines?labels=a%3Db%3Dc", nil).shows(t, 400, "env=prod")
 	dana.do("GET", "/machines/x", nil).shows(t, 404, "No machine has this ID")
 	_, err := s.store.EditMachine(t.Context(), id, store.MachineChange{By: s.by["mo"], At: s.clock.Now(), Delete: true})
 	must(t, err)
@@ -159,11 +189,12 @@ func TestPagesOfListsHaveEachRowOnce(t *testing.T) {
 	s.admit("other", "")
 	b := s.browser()
 	b.signIn("dana")
+	b.do("GET", "/machines?labels=!env", nil).shows(t, 200, "other never") // it comes after more than a page of others
 
 	next := regexp.MustCompile(`rel="next" href="([^"]*)"`)
-	for path, query := range map[string]string{"/machines": "?labels=role%3Dnode", "/audit": ""} {
+	for path, query := range map[string]string{"/machines": "?labels=role%3Dnode", "/machines?name=*de-*": "", "/audit": ""} {
 		first := b.do("GET", path+query, nil).body
-		second := b.do("GET", path+html.UnescapeString(next.FindStringSubmatch(first)[1]), nil).body
+		second := b.do("GET", strings.Split(path, "?")[0]+html.UnescapeString(next.FindStringSubmatch(first)[1]), nil).body
 		for i := range n {
 			if c := strings.Count(first+second, fmt.Sprintf(">node-%d<", i)); c != 1 {
 				t.Errorf("%s lists node-%d %d times", path, i, c)
@@ -188,8 +219,41 @@ func TestApprovalChecksNameAndLabels(t *testing.T) {
 	approve("a b", "").shows(t, 400, "not approved yet: name")
 	approve("192.0.2.1", "").shows(t, 400, "network address")
 	approve("web", "prod").shows(t, 400, "KEY=VALUE")
-	approve("web", "env=prod, site=a").shows(t, 200, "Another machine also has the name web")
-	b.do("GET", "/machines?labels=site%3Da", nil).shows(t, 200, "web never", "env=prod site=a")
+	approve("web", "env=prod, site=a").shows(t, 400, "not approved yet", "is already named web")
+	approve("web-2", "env=prod, site=a").shows(t, 200, "fleet host audience web-2 ADDRESS", "fleet team sync web-2", "fleet label web-2 env=prod site=a")
+	b.do("GET", "/machines?labels=site%3Da", nil).shows(t, 200, "web-2 never", "env=prod site=a")
+}
+
+func TestFiltersAcceptWhatLsDoes(t *testing.T) {
+	s := newSite(t)
+	id := s.admit("db", "")
+	for name, env := range map[string]string{"till-1": "shop", "till-2": "", "till-10": "prod", "old-till": "prod"} {
+		s.admit(name, env)
+	}
+
+	b := s.signedIn("dana")
+	listed := regexp.MustCompile(`href="/machines/m_\w+">([^<]*)`)
+	for _, c := range []struct{ name, labels, want string }{
+		{"till", "", "till-1 till-10 till-2"},
+		{"till*", "env", "till-1 till-10"},
+		{"*till", "", "old-till"},
+		{"till-?", "", "till-1 till-2"},
+		{"till-[1-2], db", "", "db till-1 till-2"},
+		{"old " + id[:12], "", "db old-till"},
+		{id, "", "db"},
+		{"", "!env", "db till-2"},
+		{"", "env in (shop, prod), role=till", "till-1 till-10"},
+	} {
+		var got []string
+		for _, m := range listed.FindAllStringSubmatch(b.do("GET", "/machines?"+url.Values{"name": {c.name}, "labels": {c.labels}}.Encode(), nil).body, -1) {
+			got = append(got, m[1])
+		}
+		if slices.Sort(got); strings.Join(got, " ") != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+
+	b.do("GET", "/machines?name=till%5B", nil).shows(t, 400, "name filter")
 }
 
 func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
@@ -229,6 +293,6 @@ func TestOverviewNamesFailedVersionsAndHealthChecks(t *testing.T) {
 	s.running("web-1", "prod", wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn})
 	s.running("web-2", "prod", wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn})
 	b := s.signedIn("dana")
-	b.do("GET", "/", nil).shows(t, 200, "Needs attention Failed versions 1 web-1", "Failing health checks 1 web-2")
+	b.do("GET", "/", nil).shows(t, 200, "Needs attention Failed versions 1 web-1 version_failed", "Failing health checks 1 web-2")
 	b.do("GET", "/machines?state=health_failing", nil).shows(t, 200, "web-2")
 }

@@ -83,6 +83,7 @@ func newSite(t *testing.T) *site {
 	for pattern, h := range s.pages.Handlers() {
 		mux.Handle(pattern, h)
 	}
+	mux.Handle("/", s.pages.NotFound())
 
 	return s
 }
@@ -218,13 +219,13 @@ func TestApproveMachineInBrowser(t *testing.T) { // R7, R8
 		t.Fatal("looking admitted it")
 	}
 
-	show("admitted", b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}), 200)
+	admitted := show("admitted", b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}), 200)
 	if n, owner := s.machines(); n != 1 || owner != "dana" {
 		t.Fatalf("machines: got %v, owner %q; want 1 machine owned by dana", n, owner)
 	}
 
-	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 404 {
-		t.Error("approved twice:", a.StatusCode)
+	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.body != admitted.body {
+		t.Error("the repeated approval has another result:", a.body)
 	}
 
 	show("denied", b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {s.waiting(box)}, "decision": {"deny"}}), 200)
@@ -485,6 +486,7 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 		"no token":   b.do("POST", "/approve/look", url.Values{"code": {code}}),
 		"dead link":  b.do("GET", "/web/sign-in?link="+url.QueryEscape(`"><script>alert(1)</script>`), nil),
 		"offer":      b.do("GET", "/web/sign-in?link="+s.link("mo").Reveal()+"&next=https://evil.example", nil),
+		"not found":  b.do("GET", "/nowhere", nil),
 		"style":      b.do("GET", "/web/style.css", nil),
 	}
 
@@ -547,11 +549,14 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 		}
 	}
 
+	b = s.browser() // the browser that has used a code gets its result again
+	token = b.signIn("dana")
 	seen := map[string][]string{}
 	for name, code := range map[string]string{"expired": expired, "used": used, "denied": denied, "unknown": enroll.NewCode(), "no code": "hello"} {
 		a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}})
 		a.Header.Del("Date")
-		k := fmt.Sprint(a.StatusCode, a.Header, a.body)
+		a.Header.Del("Content-Length") // the page repeats the code
+		k := fmt.Sprint(a.StatusCode, a.Header, strings.Replace(a.body, `value="`+code+`"`, "", 1))
 		seen[k] = append(seen[k], name)
 	}
 
