@@ -233,3 +233,16 @@ func FuzzParseGetent(f *testing.F) {
 		}
 	})
 }
+
+// Go's resolver treats a literal address as it does one from /etc/hosts, which a test cannot change.
+func TestLinkLocalAddressKeepsItsZone(t *testing.T) {
+	want := []netip.Addr{netip.MustParseAddr("fe80::5%eth0")}
+	for _, family := range []string{"ip", "ip6"} {
+		if got, err := systemResolver().builtin(t.Context(), family, "fe80::5%eth0"); !slices.Equal(got, want) {
+			t.Errorf("%s: got %v and %v, want %v", family, got, err, want)
+		}
+	}
+	if got := parseGetent("fe80::5%eth0 STREAM pi\n", "ip"); !slices.Equal(got, want) {
+		t.Errorf("getent: got %v, want %v", got, want)
+	}
+}
