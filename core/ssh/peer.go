@@ -149,6 +149,12 @@ func (p *Peer) CheckHostKey(key ssh.PublicKey) error {
 		evidence = slices.DeleteFunc(evidence, func(e hostkey.Evidence) bool { return e.Kind == hostkey.EvidenceAuthority })
 	}
 
+	// A pin or a fingerprint makes fleet ask for another type, although the server may still have the listed key (R2).
+	askedForOtherType := len(p.pins) > 0 || len(p.fingerprintSearch.triedAlgorithms(p.HostKeyID, false)) > 0
+	if len(evidence) == 0 && !askedForOtherType {
+		evidence = hostkey.ListedKeysAsEvidence(p.knownHostsLines)
+	}
+
 	p.KnownHostsEvidence = evidence
 	if err := p.fingerprintSearch.checkAndRecordKey(p.SeenHostKey(), len(p.pins) > 0); err != nil {
 		return err
