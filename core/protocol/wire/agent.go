@@ -32,6 +32,10 @@ const HeaderLogsAfter = "Fleet-After"
 // CodeAuthFailed means that an SSH server has refused the login.
 const CodeAuthFailed = "auth_failed"
 
+// CodeHungUp means that an SSH server has closed every connection before the login, as OpenSSH does after a few refused ones
+// (PerSourcePenalties).
+const CodeHungUp = "hung_up"
+
 // Error codes that the agent's socket API returns.
 const (
 	CodeDraining            = "draining"

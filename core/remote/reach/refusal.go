@@ -32,5 +32,5 @@ func ProbeLoginRefused(ctx context.Context, t Target) (refused bool) {
 	if f := fault.Of(err); f != nil && (f.Code == "unreachable" || f.ExitStatus == fault.HostKey || f.ExitStatus == fault.NeedPerson) {
 		l.earlyLoginErr = err
 	}
-	return fault.CodeOf(err) == wire.CodeAuthFailed
+	return fault.CodeOf(err) == wire.CodeAuthFailed || fault.CodeOf(err) == wire.CodeHungUp
 }

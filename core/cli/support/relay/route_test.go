@@ -91,3 +91,9 @@ func TestRelayFlagFor(t *testing.T) {
 		}
 	}
 }
+
+func TestRelayIsSuggestedIfServerHangsUp(t *testing.T) {
+	if got := suggestedRelayFlag("hung_up"); got != "--via-depot" {
+		t.Errorf("got %q, want --via-depot", got)
+	}
+}
