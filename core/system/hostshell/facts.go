@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -281,6 +282,14 @@ func parseDfAvailable(line string) int64 {
 // parseFreeInodes returns the free inodes from a line of `df -Pi`, or -1 if the file system has no limit. btrfs reports no
 // inodes at all. GNU's df prints "-" as the percentage then, but busybox prints "0%".
 func parseFreeInodes(line string) int64 {
+	// macOS adds the used and free inodes after the capacity.
+	if m := regexp.MustCompile(`% +(\d+) +(\d+) +(?:\d+%|-) +/`).FindStringSubmatch(line); m != nil {
+		free, err := strconv.ParseInt(m[2], 10, 64)
+		if err != nil || (m[1] == "0" && free == 0) {
+			return -1
+		}
+		return free
+	}
 	if strings.Contains(strings.Join(strings.Fields(line), " "), " 0 0 0 0% ") {
 		return -1
 	}

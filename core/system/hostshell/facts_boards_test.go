@@ -36,6 +36,10 @@ func TestFileSystemWithoutInodesIsNotFull(t *testing.T) {
 		"/dev/sda2       0      0      0    - /home": -1, // GNU on btrfs
 		"/dev/sda2    1000   1000      0 100% /home": 0,
 		"/dev/sda2    1000      0   1000   0% /home": 1000,
+
+		"/dev/disk3s5 965595304 400 900 44% 1234 4800000 0% /System/Volumes/Data": 4800000, // macOS
+		"/dev/disk3s5 965595304 400 900 44% 1234       0 100% /Volumes/Full":      0,
+		"//dana@nas/a 965595304 400 900 44%    0       0    - /Volumes/a":         -1,
 	} {
 		if got := factsOf(t, "x86_64", "inodes=Filesystem Inodes Used Available Capacity Mounted on\n"+line+"\n").FreeInodes; got != want {
 			t.Errorf("%s: got %d free inodes, want %d", line, got, want)

@@ -160,7 +160,10 @@ LC_ALL=C; export LC_ALL
 p=$1
 while [ ! -e "$p" ] && [ "$p" != / ]; do p=$(dirname "$p"); done
 # Names of devices and mount points may contain spaces. The numbers come before the first word that ends in %.
-numbers() { tail -n 1 | awk -v k="$1" '{for (i = 5; i <= NF; i++) if ($i ~ /^([0-9]+%|-)$/) {print k, $(i-3), $(i-1); exit}}'; }
+# macOS adds the used and free inodes after that word.
+numbers() { tail -n 1 | awk -v k="$1" '{for (i = 5; i <= NF; i++) if ($i ~ /^([0-9]+%|-)$/) {
+  if (k == "files" && $(i+1) ~ /^[0-9]+$/) printf "%s %.0f %s\n", k, $(i+1) + $(i+2), $(i+2); else print k, $(i-3), $(i-1)
+  exit}}'; }
 df -Pk "$p" | numbers bytes
 df -Pi "$p" 2>/dev/null | numbers files
 m=$(df -P "$p" | tail -n 1 | sed 's/^.*[0-9-]%* \(\/.*\)$/\1/; s/ /\\040/g')
