@@ -47,7 +47,10 @@ func (u unit) property(ctx context.Context, name string) string {
 	return value
 }
 
-func (u unit) isActive(ctx context.Context) bool { return u.property(ctx, "ActiveState") == "active" }
+func (u unit) isActive(ctx context.Context) bool {
+	state := u.property(ctx, "ActiveState")
+	return state == "active" || state == "reloading" || state == "refreshing"
+}
 
 // textWithDropIns returns the unit's file and its drop-ins. It has the credentials, which property cannot print.
 func (u unit) textWithDropIns(ctx context.Context) (string, error) {

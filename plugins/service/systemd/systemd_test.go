@@ -273,6 +273,7 @@ func TestParseStatus(t *testing.T) {
 		{"LoadState=loaded\nActiveState=inactive\nSubState=dead\nConditionResult=no\n", sdk.Status{State: sdk.StateStopped}},
 		{"LoadState=loaded\nActiveState=deactivating\nSubState=stop-post\nResult=success\n", sdk.Status{State: sdk.StateStopped}},
 		{"LoadState=loaded\nActiveState=deactivating\nSubState=stop-post\nResult=exit-code\n", sdk.Status{State: sdk.StateStarting}},
+		{"LoadState=loaded\nActiveState=refreshing\nSubState=refresh-extensions\n", sdk.Status{State: sdk.StateRunning}},
 		{"LoadState=not-found\nActiveState=inactive\n", sdk.Status{State: sdk.StateAbsent}},
 		{"LoadState=masked\nActiveState=inactive\n", sdk.Status{State: sdk.StateAbsent}},
 		{"", sdk.Status{State: sdk.StateUnknown}},
