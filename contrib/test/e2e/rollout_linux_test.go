@@ -114,6 +114,10 @@ fleet rsh web1 git init -q --bare -b main "'my app'"
 git init -q -b main app; git -C app -c user.name=D -c user.email=d@example.org commit -q --allow-empty -m first
 git -C app push -q 'web1:my app' main; git clone -q 'ssh://dana@web1/~/my app' clone; git -C clone log --format=%s`, "first\n")
 
+	w.fails(2, "only the subsystem sftp", "rsh", "web1", "-s", "netconf")
+	w.shell(`printf '#!/bin/sh\nexec fleet rsh "$@"\n' >fleet-ssh; chmod +x fleet-ssh; echo hello >note
+scp -S ./fleet-ssh note web1:note; echo get note note.back | sftp -S ./fleet-ssh -b - web1 >/dev/null; cat note.back`, "hello\n")
+
 	needs(w.t, "rsync")
 	w.shell(`mkdir site; head -c 5000000 /dev/urandom >'site/a b'
 rsync -a -e 'fleet rsh' site/ 'web1:my site/'; rsync -a -e 'fleet rsh' 'dana@web1:my site/' back; diff -r site back`, "")
