@@ -279,7 +279,7 @@ func (a *API) getMachineOrderSupport(c *call, req wire.OrderSupportRequest) erro
 	}
 
 	lacking := map[string][]string{}
-	out := wire.OrderSupport{MachinesByUTCOffset: map[string][]string{}}
+	out := wire.OrderSupport{MachinesByUTCOffset: map[string][]string{}, MachinesByLevel: map[wire.Level][]string{}}
 	for part := range slices.Chunk(req.MachineIDs, ordersPageSize) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
@@ -290,6 +290,9 @@ func (a *API) getMachineOrderSupport(c *call, req wire.OrderSupportRequest) erro
 			if r := rows[id]; r != nil && r.Reported.Facts[wire.FactUTCOffset] != "" {
 				offset := r.Reported.Facts[wire.FactUTCOffset]
 				out.MachinesByUTCOffset[offset] = append(out.MachinesByUTCOffset[offset], id)
+			}
+			if r := rows[id]; r != nil {
+				out.MachinesByLevel[r.Reported.Level] = append(out.MachinesByLevel[r.Reported.Level], id)
 			}
 			if r := rows[id]; r != nil && r.Reported.IsTooOld() {
 				out.TooOldMachines = append(out.TooOldMachines, id)

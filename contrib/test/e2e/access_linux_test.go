@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"os"
 	"runtime"
 	"strings"
@@ -34,7 +35,7 @@ func TestLimitedKeysHaveOnlyWhatTheyWereGiven(t *testing.T) { // R37, R46
 	w.must("fleet", "team", "init", w.dir+"/team")
 	w.must("fleet", "label", "moor", "site=moor")
 	w.readsOutputOfJobOnNewDevice(h)
-	w.collectsEachDaysFile(h)
+	w.collectsNewFiles(h)
 
 	soon := time.Now().AddDate(0, 0, 7).Format(time.DateOnly)
 	stu := w.newJob("stu", "--allow", "echo restarted", "--allow", "sleep 600", "--on", "site=moor", "--until", soon)
@@ -100,54 +101,46 @@ func (w *world) readsOutputOfJobOnNewDevice(h *lab.Host) {
 	w.must("fleet", "delete", "kiosk")
 }
 
-// collectsEachDaysFile runs the script of docs/guides/scripts.md for a machine that is away for three days.
-func (w *world) collectsEachDaysFile(h *lab.Host) {
-	w.sh(h, "root", "mkdir -p /srv/data; cd /srv/data; for day in 1 2 3 4; do echo day $day >$day.csv; done; ln -s /etc/passwd out; chmod -R a+rX .")
+// collectsNewFiles runs the command of docs/guides/scripts.md for a machine that is away for two runs.
+func (w *world) collectsNewFiles(h *lab.Host) {
+	w.sh(h, "root", "mkdir -p /srv/data; cd /srv/data; echo day 1 >1.csv; ln -s /etc/passwd out; chmod -R a+rX .")
 	pull := w.newJob("pull", "--allow-fetch", "/srv/data", "--allow-fetch", "/home")
-	pull.typesSection(readMatching(w.t, "../../../docs/guides/scripts.md"), "Collect each day's file")
+	guide := readMatching(w.t, "../../../docs/guides/scripts.md")
+	if said := pull.typesSection(guide, "Collect new files"); said != "" {
+		w.t.Errorf("cron would send mail: %s", said)
+	}
+	w.wantFile("data/moor/data/1.csv", "day 1\n")
+
 	w.must("fleet", "stop", "moor")
-	pull.collects("1 2 3")
+	w.sh(h, "root", "cd /srv/data; echo more >>1.csv; echo day 2 >2.csv; chmod a+r *.csv")
+	for _, script := range w.sectionRuns(guide, "Collect new files") {
+		if r := pull.runScript(script); r != (result{exit: 8}) {
+			w.t.Errorf("got %s, want a silent exit 8 for an absent machine", r)
+		}
+	}
 	w.must("fleet", "start", "moor")
 	w.must("fleet", "wait", "moor", "--for", "ready", "--timeout", longTimeout)
-	pull.collects("4 late")
+	w.poll("the machine to catch up", func() error {
+		if r := pull.runScript(w.sectionRuns(guide, "Collect new files")[0]); r != (result{}) {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	w.wantFile("data/moor/data/1.csv", "day 1\nmore\n")
+	w.wantFile("data/moor/data/2.csv", "day 2\n")
+
+	pull.fails(1, "cannot fetch", "run", "moor", "--id", "late", "--fetch", "/srv/data/late.csv")
 	w.shows("order retry", "overview")
-	w.sh(h, "root", "echo day late >/srv/data/late.csv; chmod a+r /srv/data/late.csv")
-	pull.collects("4")
-	for _, day := range []string{"1", "2", "3", "4", "late"} {
-		w.wantFile("data/moor/"+day+".csv", "day "+day+"\n")
-	}
-	if pending, err := os.ReadDir(w.dir + "/pending"); len(pending) > 0 || err != nil {
-		w.t.Errorf("these days are still pending: %v, %v", pending, err)
-	}
-
-	pull.fails(3, "files were deleted", "order", "output", "data-1", "--to", w.dir+"/again")
-	pull.says("no fetched files", "order", "free", "data-late")
-	pull.says("freed", "order", "free", "data-late", "--output")
-	pull.says("no fetched files or output", "order", "free", "data-late", "--output")
-
-	// A night on which the plane was down leaves a pending day without a batch. A successful night prints nothing.
-	w.sh(h, "root", "cd /srv/data; for day in outage next quiet; do echo day $day >$day.csv; done; chmod a+r *.csv")
-	pull.runScript("touch pending/data-outage; sh -e collect.sh next")
-	w.wantFile("data/moor/outage.csv", "day outage\n")
-	if r := pull.runScript("sh -e collect.sh quiet"); r != (result{}) {
-		w.t.Errorf("cron would send mail: %s", r)
-	}
-	w.wantFile("data/moor/quiet.csv", "day quiet\n")
-
-	// An offline machine neither keeps the other's file in the depot, nor causes a second download.
-	w.must("fleet", "label", "fen", "site=moor")
-	w.must("fleet", "stop", "fen")
-	w.sh(h, "root", "echo day 5 >/srv/data/5.csv; chmod a+r /srv/data/5.csv")
-	pull.collects("5")
-	w.wantFile("data/moor/5.csv", "day 5\n")
-	pull.says("no fetched files", "order", "free", "moor/data-5")
-	if r := pull.runScript("sh collect.sh 5"); !strings.Contains(r.out, "data-5 is incomplete") || strings.Contains(r.out+r.err, "deleted") {
-		w.t.Errorf("want the day to stay pending without another download, got %s", r)
-	}
-	w.wantFile("pending/data-5", "") // a write would postpone the day's expiry
-	pull.must("fleet", "order", "cancel", "data-5")
-	w.must("fleet", "start", "fen")
-	w.must("fleet", "label", "fen", "site-")
+	w.sh(h, "root", "echo late >/srv/data/late.csv; chmod a+r /srv/data/late.csv")
+	pull.must("fleet", "order", "retry", "late", "--wait")
+	pull.must("fleet", "order", "output", "moor/late", "--to", w.dir+"/late")
+	w.wantFile("late/moor/late.csv", "late\n")
+	pull.says("freed", "order", "free", "moor/late")
+	pull.fails(3, "files were deleted", "order", "output", "late", "--to", w.dir+"/again")
+	pull.says("freed", "order", "free", "late")
+	pull.says("no fetched files", "order", "free", "late")
+	pull.says("freed", "order", "free", "late", "--output")
+	pull.says("no fetched files or output", "order", "free", "late", "--output")
 
 	w.sh(h, "root", "echo today >/srv/data/today.csv; chmod a+r /srv/data/today.csv")
 	pull.runsCIRecipes()
@@ -156,11 +149,6 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/srv/data/1.csv", "--", "id")
 	pull.fails(1, "agent's directory", "run", "moor", "--id", "out", "--fetch", "/srv/data/out", "--fetch", "/home/dana/.local/share/fleet-agent")
 	pull.fails(3, "could not pack any files", "order", "output", "out", "--to", w.dir+"/out")
-}
-
-// collects runs the guide's script once for each of the days.
-func (c *computer) collects(days string) {
-	c.t.Log(c.runScript(openPipe + "for day in " + days + "; do sh collect.sh $day || true; done"))
 }
 
 func TestOldAgentRunsNothingForNewKindsOfKeys(t *testing.T) { // R7, R37

@@ -197,6 +197,7 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 	t.Run("shelf", func(t *testing.T) { checkShelf(t, location) })
 	t.Run("follow", func(t *testing.T) { w.as(t).followsThroughDepot(h) })
 	t.Run("files", func(t *testing.T) { w.as(t).carriesFiles() })
+	t.Run("only new", func(t *testing.T) { w.as(t).collectsGrowingFile() })
 	t.Run("order ends before its links", func(t *testing.T) {
 		w := w.as(t)
 		w.fails(2, "must expire by", "run", "kiosk", "--file", w.dir+"/keys", "--expires", "10d", "--", "true")
@@ -208,6 +209,17 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 		}
 	})
 	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/s3")
+}
+
+// collectsGrowingFile keeps a copy of a file on the machine kiosk up to date.
+func (w *world) collectsGrowingFile() {
+	for _, saved := range []string{"saved 1 file", "saved 1 file (5"} {
+		w.must("fleet", "run", "kiosk", "--", "sh", "-c", `[ -e log ] || yes | head -c 10000 >log; echo more >>log`)
+		if r := w.run("fleet", "run", "kiosk", "--fetch", "log", "--to", w.dir+"/collected", "--only-new"); r.exit != 0 || !strings.Contains(r.err, saved) {
+			w.t.Errorf("got %s, want %q", r, saved)
+		}
+	}
+	w.wantFile("collected/kiosk/log", strings.Repeat("y\n", 5000)+"more\nmore\n")
 }
 
 // withoutPost returns a stand-in for a store that has no POST policies. It passes all other requests on, unless it is stalled.
@@ -258,6 +270,7 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 	w.must("fleet", "run", "kiosk", "--id", "carry", "--file", w.saveScript("data", "content\n"), "--fetch", "data", "--", "true")
 	w.must("fleet", "order", "output", "carry", "--to", w.dir+"/fetched")
 	w.wantFile("fetched/kiosk/data", "content\n")
+	w.collectsGrowingFile()
 
 	t.Run("restriction skips only a stalled bucket", func(t *testing.T) { // R49
 		w := w.as(t)

@@ -155,6 +155,7 @@ type meter struct {
 	closed int                           // bytes of the connections that have ended
 	before int                           // all bytes before the latest check-in
 	active time.Time
+	counts func(net.Conn) bool // nil for all connections
 }
 
 // meter restarts the plane at another address, and puts a meter at the plane's URL.
@@ -164,6 +165,11 @@ func (w *world) meter(quiet time.Duration) *meter {
 	front, back := w.args[listen], freeAddr(w.t)
 	w.args[listen] = back
 	w.serve()
+	return w.meterAt(front, back, quiet, func() { w.plane.end(syscall.SIGKILL) })
+}
+
+// meterAt puts a meter in front of a server, which endServer() ends.
+func (w *world) meterAt(front, back string, quiet time.Duration, endServer func()) *meter {
 	config := net.ListenConfig{KeepAlive: -1, Control: ethernetSegments}
 
 	l, err := config.Listen(w.t.Context(), "tcp", front)
@@ -184,7 +190,7 @@ func (w *world) meter(quiet time.Duration) *meter {
 	})
 	w.t.Cleanup(func() {
 		l.Close()
-		w.plane.end(syscall.SIGKILL) // this ends the connections
+		endServer() // this ends the connections
 		wg.Wait()
 	})
 
@@ -208,7 +214,9 @@ func (m *meter) pass(near *net.TCPConn, to string) {
 
 	far := conn.(*net.TCPConn)
 	m.mu.Lock()
-	m.open[near] = far
+	if m.counts == nil || m.counts(near) {
+		m.open[near] = far
+	}
 	m.mu.Unlock()
 
 	var wg sync.WaitGroup
@@ -225,8 +233,17 @@ func (m *meter) pass(near *net.TCPConn, to string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
+	if m.open[near] != nil {
+		m.closed += max(ipBytes(near), ipBytes(far))
+	}
 	delete(m.open, near)
-	m.closed += max(ipBytes(near), ipBytes(far))
+}
+
+// countOnly chooses which new connections count.
+func (m *meter) countOnly(counts func(net.Conn) bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.counts = counts
 }
 
 // toPlane is the plane's side of a connection.

@@ -18,7 +18,8 @@ func batchPath(submitter, id string) string {
 // They are all true for a machine that has never checked in.
 type AgentSupport struct {
 	UTCOffset string // wire.FactUTCOffset, or ""
-	IsTooOld  bool   // see wire.IsAgentTooOld
+	Level     wire.Level
+	IsTooOld  bool // see wire.IsAgentTooOld
 
 	PredatesBatches, LacksDepotPuts, LacksCompression bool
 }
@@ -42,6 +43,9 @@ func (c *Client) AgentSupport(ctx context.Context, machines []string) (map[strin
 
 		for offset, ids := range answer.MachinesByUTCOffset {
 			mark(ids, func(a *AgentSupport) { a.UTCOffset = offset })
+		}
+		for level, ids := range answer.MachinesByLevel {
+			mark(ids, func(a *AgentSupport) { a.Level = level })
 		}
 		mark(answer.OlderAgentMachines, func(a *AgentSupport) { a.PredatesBatches = true })
 		mark(answer.WithoutDepotPuts, func(a *AgentSupport) { a.LacksDepotPuts = true })

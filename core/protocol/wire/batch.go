@@ -201,6 +201,8 @@ type OrderSupportRequest struct {
 type OrderSupport struct {
 	// TooOldMachines lists the machines for which MachineAgent.IsTooOld is true. A plane without a Level omits it.
 	TooOldMachines []string `json:"too_old,omitempty"`
+	// MachinesByLevel lists the machines by their agent's Level. A plane without a Level omits it.
+	MachinesByLevel map[Level][]string `json:"levels,omitempty"`
 	// OlderAgentMachines lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
 	OlderAgentMachines []string `json:"older"`
 	// WithoutPhases does the same for FeaturePhases. It is null if the plane does not know that feature.

@@ -61,6 +61,9 @@ func IsTeamSyncBatch(kind, id string) bool {
 	return kind == KindSigners && strings.HasPrefix(id, teamSyncPrefix)
 }
 
+// CollectPrefix starts the ID of a batch of fleet run --only-new. Nobody can retry it, because the next run takes its place.
+const CollectPrefix = "o_collect_"
+
 // IsUnguardedRollbackBatch reports whether fleet 0.1.0-3559 or older submitted this batch to roll agents back. Running one of its
 // orders twice undoes the rollback.
 func IsUnguardedRollbackBatch(id string) bool { return strings.HasPrefix(id, "o_rollback_") }

@@ -98,6 +98,8 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 		retry.Text = "unless the version is the cause"
 	case b.Release != nil && b.Release.IsRemoval():
 		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.fullMemberToAsk())
+	case strings.HasPrefix(b.ID, wire.CollectPrefix):
+		return []remedy.Step{show, remedy.Fix("fix the cause; the next successful run with --only-new resolves this")}
 	case b.IsSingleOrders, b.Release != nil, slices.Contains(f.Caller.FormerUsers, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
 	case wire.IsTeamSyncBatch(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list

@@ -120,7 +120,7 @@ func (p *Plan) adjustForUnjoined(ctx context.Context) {
 		audienceKey, err := p.client.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
 		if notJoined || (err == nil && p.client.isNewRatherThanOld(ctx, po.ID, audienceKey)) {
-			po.agent = planeclient.AgentSupport{}
+			po.agent = planeclient.AgentSupport{Level: wire.CurrentLevel}
 		}
 
 		leftOut := notJoined && (po.job.Filter != nil || po.job.Work.Release != nil)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -38,6 +39,9 @@ type Retry struct {
 // PlanRetry reads the records of a batch, and returns its next round. It signs and sends nothing.
 func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOptions) (*Retry, error) {
 	b := named.Batch()
+	if strings.HasPrefix(b.ID, wire.CollectPrefix) {
+		return nil, fault.Usagef("cannot retry a batch with --only-new; run the original command again")
+	}
 	person, err := c.CallerName(ctx)
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 
 	"golang.org/x/crypto/ssh"
@@ -84,4 +85,13 @@ func (c *Client) applicableQuotas(ctx context.Context) []depot.SpaceUsage {
 		}
 	}
 	return spaces
+}
+
+// RoomForFiles returns how many more bytes of files the depot accepts from this key. A bucket has no limit.
+func (c *Client) RoomForFiles(ctx context.Context) int64 {
+	room := int64(math.MaxInt64)
+	for _, space := range c.applicableQuotas(ctx) {
+		room = min(room, (space.FilesLimitBytes-space.UsedBytes)/10*9) // encryption and output need some too
+	}
+	return room
 }

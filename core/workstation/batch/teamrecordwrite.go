@@ -39,7 +39,7 @@ func (p *Plan) extraTeamUploadLifetime(expires time.Time) time.Duration {
 		return 0
 	}
 	const maxClockSkew = 2 * time.Hour
-	return min(recordRetention, depot.MaxReservationLifetime-maxClockSkew-time.Until(expires)) - outputLifetime
+	return min(recordRetention, depot.MaxReservationLifetime-maxClockSkew-time.Until(expires)) - OutputLifetime
 }
 
 // draftTeamRecords prepares an unsigned team record for each job whose orders use the depot. It does nothing unless the

@@ -1,0 +1,149 @@
+//go:build integration
+
+package moving_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// collectWorld has a job that collects the directory "data" from all machines into "copy".
+type collectWorld struct {
+	*buildWorld
+	args []string
+}
+
+func newCollectWorld(t testing.TB, machines ...string) *collectWorld {
+	w := &collectWorld{buildWorld: newBuildWorld(t, machines...)}
+	w.args = []string{"fleet", "run", "-qn", "--all", "--fetch", w.root + "/data", "--to", w.root + "/copy", "--only-new"}
+	w.must("/usr/bin/env", "mkdir", w.root+"/data")
+	newKey(t, w.root+"/pull")
+	w.must("fleet", "team", "add", "pull", "--key", w.root+"/pull.pub", "--invite", w.root+"/pull.invite", "--allow-fetch", w.root+"/data")
+	return w
+}
+
+// collects runs the job in a fresh container, after a shell command. If words is empty, the job must print nothing.
+func (w *collectWorld) collects(before string, wantExit int, words string) string {
+	w.t.Helper()
+	home := must(os.MkdirTemp(w.root, "job"))
+	job := []string{"HOME=" + home, "XDG_STATE_HOME=" + home, "FLEET_SIGN_KEY=" + w.root + "/pull", "FLEET_INVITE_FILE=" + w.root + "/pull.invite"}
+	out, errOut, exit := w.run("", "/usr/bin/env", slices.Concat(job, []string{"sh", "-ec", "cd " + w.root + "\n" + before + "\nexec \"$@\"", "sh"}, w.args)...)
+	said := out + errOut
+	if exit != wantExit || !strings.Contains(said, words) || (words == "" && said != "") {
+		w.t.Fatalf("after %q: got exit %d and %q, want %d and %q", before, exit, said, wantExit, words)
+	}
+	return said
+}
+
+func (w *collectWorld) wantCopy(name, want string) {
+	w.t.Helper()
+	if got, err := os.ReadFile(w.root + "/copy/" + name); string(got) != want || err != nil {
+		w.t.Errorf("%s: got %.40q, %v; want %.40q", name, got, err, want)
+	}
+}
+
+func (w *collectWorld) archivesInDepot() []string {
+	return must(filepath.Glob(w.root + "/depot/slots/*/fetched.[0-9]*"))
+}
+
+// uploadsBetweenRuns lets the machine miss a run, and then carry out that run's order.
+func (w *collectWorld) uploadsBetweenRuns(name, change string) {
+	w.t.Helper()
+	w.agents[name].process.end(syscall.SIGTERM) // its last check-in says that it has stopped
+	w.collects(change, 8, "")
+
+	w.agents[name].start()
+	w.poll("the upload", func() error {
+		if open := w.must("fleet", "order", "ls", "--json"); regexp.MustCompile(`"(waiting|claimed|running)"`).MatchString(open) || len(w.archivesInDepot()) == 0 {
+			return errors.New(open)
+		}
+		return nil
+	})
+}
+
+func TestCollectingSurvivesFaults(t *testing.T) { // R62
+	t.Parallel()
+	w := newCollectWorld(t, "moor")
+	w.collects("seq 5000 >data/log", 0, "")
+
+	t.Log("files that the workstation cannot write stay in the depot")
+	w.uploadsBetweenRuns("moor", "seq 300000 >data/brief")
+	brief := readFile(t, w.root+"/data/brief")
+	w.collects("rm data/brief; ulimit -f 1000", 3, "cannot save the files")
+	w.collects("test ! -e copy/moor/data/brief", 0, "")
+	w.wantCopy("moor/data/brief", brief)
+	if left := w.archivesInDepot(); len(left) > 0 {
+		t.Errorf("the depot still has %q", left)
+	}
+
+	t.Log("a lost result is reported once, and its files are fetched again")
+	w.uploadsBetweenRuns("moor", "echo lost >data/lost")
+	w.collects("rm depot/slots/*/fetched.[0-9]*", 8, "")
+	state := w.root + "/copy/.fleet/state.json"
+	anHourAgo := `"progress_at":"` + time.Now().Add(-time.Hour).Format(time.RFC3339) + `"`
+	writeText(t, state, strings.ReplaceAll(readFile(t, state), `{"id":`, "{"+anHourAgo+`,"id":`))
+	w.collects("", 3, "has made no progress for")
+	w.wantCopy("moor/data/lost", "lost\n")
+
+	t.Log("the files follow a renamed machine")
+	w.must("fleet", "rename", "moor", "heath")
+	w.collects("", 0, "")
+	w.wantCopy("heath/data/brief", brief)
+
+	t.Log("former copies are reported when they outgrow the data, but not on every run")
+	w.collects("rm -r copy/heath/data/brief data/log; echo short >data/log", 0, w.root+"/copy/.fleet/replaced")
+	w.collects("echo other >data/log", 0, "")
+
+	t.Log("no hint suggests a retry")
+	said := w.collects("mv data away", 3, "no such file")
+	overview, _, _ := w.run("", "fleet", "overview")
+	if strings.Contains(said+overview, "retry") || !strings.Contains(overview, "--only-new") {
+		t.Errorf("got %s and %s", said, overview)
+	}
+	batch := regexp.MustCompile(`pull:` + wire.CollectPrefix + `\w+`).FindString(overview)
+	w.fails(2, "run the original command again", "order", "retry", batch)
+	w.collects("mv away data", 0, "")
+	if overview, _, _ := w.run("", "fleet", "overview"); strings.Contains(overview, batch) {
+		t.Errorf("a successful run did not resolve the failure: %s", overview)
+	}
+}
+
+// The job's share has 230 MiB for files, and an unfinished upload cannot be freed.
+func TestMachinesShareRoomInDepot(t *testing.T) { // R62
+	t.Parallel()
+	w := newCollectWorld(t, "moor", "fen")
+	w.collects("dd if=/dev/zero of=data/big bs=1048576 seek=109 count=1 2>/dev/null; echo small >data/small", 8, "")
+	w.wantCopy("fen/data/small", "small\n")
+	w.collects("test ! -e copy/moor/data/big; test ! -e copy/fen/data/big", 0, "")
+	w.must("/usr/bin/env", "cmp", w.root+"/data/big", w.root+"/copy/moor/data/big")
+	w.must("/usr/bin/env", "cmp", w.root+"/data/big", w.root+"/copy/fen/data/big")
+}
+
+func TestOlderProgramsAreNamedForOnlyNew(t *testing.T) {
+	t.Parallel()
+	old := released.Latest.Need(t)
+	for _, tc := range []struct {
+		name, planed, agentDir, words string
+		exit                          int
+	}{
+		{"agent", "planed", old.AgentDir, "the agent of box is too old", 125},
+		{"plane", old.Planed(), bin, "the plane is too old for --only-new", 9},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := newWorldOf(t, tc.planed, withoutBlockers(t, tc.agentDir))
+			w.addressedAgent("box")
+			w.startDepot()
+			w.fails(tc.exit, tc.words, "run", "box", "--fetch", "/etc/passwd", "--to", w.root+"/copy", "--only-new")
+		})
+	}
+}
