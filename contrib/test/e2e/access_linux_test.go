@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"errors"
-	"os"
 	"runtime"
 	"strings"
 	"testing"
