@@ -213,7 +213,7 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 
 // collectsGrowingFile keeps a copy of a file on the machine kiosk up to date.
 func (w *world) collectsGrowingFile() {
-	for _, saved := range []string{"saved 1 file", "saved 1 file (5"} {
+	for _, saved := range []string{"for 1 file", "received 5 bytes for 1 file"} {
 		w.must("fleet", "run", "kiosk", "--", "sh", "-c", `[ -e log ] || yes | head -c 10000 >log; echo more >>log`)
 		if r := w.run("fleet", "run", "kiosk", "--fetch", "log", "--to", w.dir+"/collected", "--only-new"); r.exit != 0 || !strings.Contains(r.err, saved) {
 			w.t.Errorf("got %s, want %q", r, saved)

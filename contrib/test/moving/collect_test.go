@@ -86,14 +86,30 @@ func TestCollectingSurvivesFaults(t *testing.T) { // R62
 		t.Errorf("the depot still has %q", left)
 	}
 
-	t.Log("a lost result is reported once, and its files are fetched again")
-	w.uploadsBetweenRuns("moor", "echo lost >data/lost")
-	w.collects("rm depot/slots/*/fetched.[0-9]*", 8, "")
+	t.Log("a lost or stuck result is reported once, and its files are fetched again")
+	w.uploadsBetweenRuns("moor", "echo lost >data/lost; seq 700000 >data/stuck")
+	stuck := readFile(t, w.root+"/data/stuck")
+	var second string
+	w.poll("the second piece", func() error {
+		pieces := w.archivesInDepot()
+		if len(pieces) < 2 {
+			return errorf("the depot has %q", pieces)
+		}
+		second = pieces[1]
+		return nil
+	})
+	w.collects("mv "+second+" piece; rm data/stuck", 8, "")
+
 	state := w.root + "/copy/.fleet/state.json"
 	anHourAgo := `"progress_at":"` + time.Now().Add(-time.Hour).Format(time.RFC3339) + `"`
-	writeText(t, state, strings.ReplaceAll(readFile(t, state), `{"id":`, "{"+anHourAgo+`,"id":`))
+	writeText(t, state, regexp.MustCompile(`"progress_at":"[^"]*"`).ReplaceAllString(readFile(t, state), anHourAgo))
 	w.collects("", 3, "has made no progress for")
 	w.wantCopy("moor/data/lost", "lost\n")
+	w.collects("", 0, "")
+
+	t.Log("it is still saved if it arrives after all")
+	w.collects("mv piece "+second, 0, "")
+	w.wantCopy("moor/data/stuck", stuck)
 
 	t.Log("the files follow a renamed machine")
 	w.must("fleet", "rename", "moor", "heath")
@@ -101,7 +117,7 @@ func TestCollectingSurvivesFaults(t *testing.T) { // R62
 	w.wantCopy("heath/data/brief", brief)
 
 	t.Log("former copies are reported when they outgrow the data, but not on every run")
-	w.collects("rm -r copy/heath/data/brief data/log; echo short >data/log", 0, w.root+"/copy/.fleet/replaced")
+	w.collects("rm copy/heath/data/brief copy/heath/data/stuck data/log; echo short >data/log", 0, w.root+"/copy/.fleet/replaced")
 	w.collects("echo other >data/log", 0, "")
 
 	t.Log("no hint suggests a retry")
