@@ -406,3 +406,45 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	wantMachine(a.cred, did.Row.ID)
 	wantMachine(secret.New("fm_"), "")
 }
+
+func onlyBrowserGetsItsDecisionAgain(t *testing.T, f Fixture) { // R7
+	s := f.Open(t)
+	defer s.Close()
+
+	ctx := t.Context()
+	login, browser := Owner, Owner
+	login.SessionDigest = join(t, s, "dana", wire.RoleOwner, "SHA256:d").Digest()
+	browser.SessionDigest = secret.New("fw_").Digest()
+	link := secret.New("fl_").Digest()
+	if err := s.CreateSignInLink(ctx, login, "SHA256:d", link, Base, Base.Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.RedeemSignInLink(ctx, link, browser.SessionDigest, Base, Base.Add(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+
+	code := apply(t, s, Base).digest()
+	var admitted [4]string
+	var taps sync.WaitGroup
+	for i := range admitted {
+		taps.Go(func() {
+			did, err := s.DecideEnrollment(ctx, store.EnrollmentDecision{By: browser, At: Base, CodeDigest: code, Approve: true})
+			switch repeated, isRepeated := errors.AsType[*store.AlreadyDecidedError](err); {
+			case isRepeated:
+				admitted[i] = repeated.Machine
+			case err == nil:
+				admitted[i] = did.Row.ID
+			default:
+				t.Error(err)
+			}
+		})
+	}
+	taps.Wait()
+
+	if ids := slices.Compact(admitted[:]); len(ids) != 1 || ids[0] == "" {
+		t.Errorf("got the machines %q, want one", ids)
+	}
+	if _, err := s.LookUpCode(ctx, code, login, Base); !errors.Is(err, store.ErrNoCode) {
+		t.Errorf("another session: got %v, want ErrNoCode", err)
+	}
+}

@@ -79,6 +79,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"ThiefCannotEndSessionsOfOtherKeys", thiefEndsNoOtherSession},
 		{"RecoveredOwnerIsAlone", recoveryEvictsThieves},
 		{"ApprovalIsCollectedOnce", enrollments},
+		{"OnlyBrowserGetsItsDecisionAgain", onlyBrowserGetsItsDecisionAgain},
 		{"CopyOfImageWaitsUntilAdmitted", imageRequests},
 		{"ReadmissionsHaveTheirOwnQueue", readmissionQueue},
 		{"OnlyForgottenMachineIsRecreated", recreation},
