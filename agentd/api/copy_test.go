@@ -31,7 +31,7 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 		{wire.UpgradeTree, `{"op":"send","path":"x"}`, http.StatusBadRequest},
 		{wire.UpgradeTree, `{"op":"send","id":"../` + id[3:] + `"}`, http.StatusBadRequest},
 		{wire.UpgradeTree, `{"op":"take","id":"` + id + `"}`, http.StatusBadRequest},
-		{wire.UpgradeTree, `{"op":"lane","id":"` + id + `"}`, http.StatusNotFound},
+		{wire.UpgradeTree, `{"op":"lane","id":"` + id + `"}`, http.StatusBadRequest}, // the previous release asks, and goes on without
 		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"none","revise":true}`, http.StatusBadRequest},
 		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"none","sum":"xxh64"}`, http.StatusBadRequest},
 		{wire.UpgradeTree, `{"op":"send",` + valid + `,"path":"none"}`, http.StatusNotFound},

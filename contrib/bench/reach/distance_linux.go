@@ -196,7 +196,7 @@ $ssh -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box`)
 	})
 }
 
-// largeCopy shows that a copy still gets its lanes on a fast link.
+// largeCopy shows that a copy fills a fast link.
 func (f farBox) largeCopy() error {
 	f.setSpeed(0)
 	if err := f.script("head -c 1G /dev/urandom >large"); err != nil {

@@ -185,5 +185,5 @@ func (c *checkpointer) flushError() error {
 // reportCheckpoint tells both sides that a checkpoint is on the disk.
 func (r *Receiver) reportCheckpoint(c Checkpoint) {
 	r.opts.OnCheckpoint.callIfSet(c)
-	r.mainLane.queueFrame(c.appendFrame) // the lane's other users report an error
+	r.conn.queueFrame(c.appendFrame) // the other users report an error
 }

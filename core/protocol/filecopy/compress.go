@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// If both sides agree on compression, each direction of a lane is a sequence of segments that carry the bytes of the frames:
+// If both sides agree on compression, each direction is a sequence of segments that carry the bytes of the frames:
 //
 //	u32 plain size, u32 compressed size, content
 //
@@ -23,7 +23,7 @@ const (
 	MaxSegment = 256 << 10
 	// MaxCompressedSegment leaves room for a codec's overhead on incompressible data.
 	MaxCompressedSegment = MaxSegment + 4<<10
-	// compressThreshold is how many bytes a lane carries before it starts a codec, so that short copies do not pay for one.
+	// compressThreshold is how many bytes a copy sends before it starts a codec, so that short copies do not pay for one.
 	compressThreshold = 16 << 10
 	// minCompressibleWrite is the shortest write that is worth compressing, in bytes.
 	minCompressibleWrite = 256
@@ -38,7 +38,7 @@ type Codec interface {
 	Close()
 }
 
-// CodecFactory starts a Codec. A copy calls it for each direction of each lane, when it first needs one.
+// CodecFactory starts a Codec. A copy calls it for each direction, when it first needs one.
 type CodecFactory func() (Codec, error)
 
 // compression is shared by the lanes of a copy. It is nil if the copy does not use segments.

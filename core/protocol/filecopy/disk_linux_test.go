@@ -28,19 +28,17 @@ func TestFullDiskKeepsOldContentAndNoTemporaryFile(t *testing.T) {
 
 	write(t, dir+"/disk/to", "old", 0o600)
 	write(t, dir+"/from", string(make([]byte, 16<<20)), 0o600)
-	for lanes := range 2 {
-		o := attempt{from: dir + "/from", to: dir + "/disk/to", plain: true, lanes: lanes}.run(t)
-		for _, err := range []error{o.sent, o.received} {
-			if e := new(wire.Refusal); !errors.As(err, &e) || e.Code != "disk_full" {
-				t.Errorf("copy to a full disk: got %v, want disk_full", err)
-			}
+	o := attempt{from: dir + "/from", to: dir + "/disk/to", plain: true}.run(t)
+	for _, err := range []error{o.sent, o.received} {
+		if e := new(wire.Refusal); !errors.As(err, &e) || e.Code != "disk_full" {
+			t.Errorf("copy to a full disk: got %v, want disk_full", err)
 		}
+	}
 
-		if b, _ := os.ReadFile(dir + "/disk/to"); string(b) != "old" {
-			t.Errorf("destination: got %q, want its old content", b)
-		}
-		if left, _ := filepath.Glob(dir + "/disk/" + tempPrefix + "*"); len(left) > 0 {
-			t.Errorf("%v are left", left)
-		}
+	if b, _ := os.ReadFile(dir + "/disk/to"); string(b) != "old" {
+		t.Errorf("destination: got %q, want its old content", b)
+	}
+	if left, _ := filepath.Glob(dir + "/disk/" + tempPrefix + "*"); len(left) > 0 {
+		t.Errorf("%v are left", left)
 	}
 }

@@ -93,7 +93,6 @@ func TestSenderAsksAheadWithoutAnswers(t *testing.T) {
 func TestReceiverAcceptsFullLookaheadOfLargeFiles(t *testing.T) {
 	a := attempt{from: treeOfDirectories(t, 2*maxAnnouncedFiles, MaxSmall+1), to: t.TempDir(), as: wire.TreeNamed}
 	a.again = true
-	a.lanes = 3
 	a.lookahead = maxLookahead
 
 	if o := a.run(t); o.sent != nil || o.received != nil || o.result.Files != 2*maxAnnouncedFiles {

@@ -63,7 +63,7 @@ func (s *Sender) sendHashQuery(f hashQueryFrame, samples []byte) *sentHashQuery 
 	if samples != nil {
 		kind = Sampled
 	}
-	if err := s.mainLane.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, kind, f.appendPayload(samples)) }); err != nil {
+	if err := s.conn.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, kind, f.appendPayload(samples)) }); err != nil {
 		s.cancel(err)
 	}
 
@@ -103,7 +103,7 @@ func (s *Sender) awaitHash(q *sentHashQuery) []byte {
 
 	s.awaitingHash.Store(true)
 	defer s.awaitingHash.Store(false)
-	s.mainLane.uncork()
+	s.conn.uncork()
 
 	select {
 	case <-q.answered:
@@ -140,7 +140,7 @@ func (s *Sender) receiverHasSameContent(o *outgoingFile) bool {
 
 // sendUnchangedFrame tells the receiver that it already has a file that was not announced.
 func (s *Sender) sendUnchangedFrame(q *sentHashQuery) error {
-	return s.mainLane.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, Same, q.appendPayload([]byte{0})) })
+	return s.conn.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, Same, q.appendPayload([]byte{0})) })
 }
 
 // hashFile returns nil if it cannot read `size` bytes.
@@ -254,9 +254,9 @@ func (r *Receiver) queueHashQuery(t FrameType, p []byte) error {
 
 func (r *Receiver) answerHashQuery(q receivedHashQuery) error {
 	hash := r.hashIfSkippable(q)
-	err := r.mainLane.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, Hash, hash) })
+	err := r.conn.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, Hash, hash) })
 	if len(r.hashQueries) == 0 {
-		r.mainLane.uncork()
+		r.conn.uncork()
 	}
 
 	r.mu.Lock()
@@ -294,7 +294,7 @@ func (r *Receiver) hashIfSkippable(q receivedHashQuery) []byte {
 		return nil
 	}
 	if q.size > MaxSmall { // do not delay the earlier answers
-		r.mainLane.uncork()
+		r.conn.uncork()
 	}
 	return hashFile(r.ctx, file, q.size)
 }

@@ -99,7 +99,7 @@ func (c *stuckConn) Read(p []byte) (int, error) {
 
 func TestInterruptedGroupReportsHowFarItGot(t *testing.T) {
 	src, dst := groupOf(t, "small missing tree link large small large")
-	if err := os.WriteFile(string(src.group.items[4].SourcePath), make([]byte, 6*laneBufferSize), 0o600); err != nil {
+	if err := os.WriteFile(string(src.group.items[4].SourcePath), make([]byte, 6*sendBufferSize), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ctx, interrupt := context.WithCancel(t.Context())

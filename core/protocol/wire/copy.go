@@ -11,7 +11,6 @@ const (
 const (
 	TreeSend    = "send"
 	TreeReceive = "receive"
-	TreeLane    = "lane" // adds a connection to a copy that already runs
 	// TreeReceiveInPlace is like TreeReceive, but writes into existing files.
 	TreeReceiveInPlace = "receive-in-place"
 	// TreeGrouped copies the sources in TreeRequest.SourceGroup.

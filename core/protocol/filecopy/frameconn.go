@@ -15,18 +15,16 @@ const (
 	stallTimeout = 60 * time.Second
 	// keepaliveInterval is the interval between keepalive (Noop) frames on an idle connection.
 	keepaliveInterval = 15 * time.Second
-	// laneBufferSize is how many bytes can wait to be sent in one lane.
-	laneBufferSize = 1 << 20
+	// sendBufferSize is how many bytes can wait to be sent.
+	sendBufferSize = 1 << 20
 	// gatherSize is how many bytes of small frames accumulate before they are sent together.
 	gatherSize = 32 << 10
-	// MaxLanes is the maximum number of extra connections that one copy can use.
-	MaxLanes = 16
 )
 
-// lane is one of the connections that a copy uses. queueFrame only adds frames to a buffer, and a goroutine sends
+// frameConn is the connection of a copy. queueFrame only adds frames to a buffer, and a goroutine sends
 // them. The copy can therefore read from the disk and send at the same time. All methods except Next are safe
 // for concurrent use.
-type lane struct {
+type frameConn struct {
 	conn net.Conn
 	*FrameReader
 	in                *bufio.Reader // buffers the data that FrameReader reads
@@ -50,17 +48,17 @@ type lane struct {
 	quit             chan struct{}
 }
 
-// laneRole says which end of a lane this is.
-type laneRole int
+// role says which end of a copy this is.
+type role int
 
 const (
-	sending laneRole = iota
+	sending role = iota
 	receiving
 )
 
-// newLane starts the goroutines of a lane. The connection is closed when the context ends.
-func newLane(ctx context.Context, conn net.Conn, end laneRole, c *compression, pacing *Pacing) *lane {
-	l := &lane{conn: conn, out: conn, pacing: pacing, quit: make(chan struct{})}
+// newFrameConn starts the goroutines of a connection. The connection is closed when the context ends.
+func newFrameConn(ctx context.Context, conn net.Conn, end role, c *compression, pacing *Pacing) *frameConn {
+	l := &frameConn{conn: conn, out: conn, pacing: pacing, quit: make(chan struct{})}
 	var source io.Reader = idleTimeoutConn{conn}
 	switch {
 	case pacing == nil:
@@ -98,17 +96,17 @@ func (p idleTimeoutConn) Read(b []byte) (int, error) {
 }
 
 // queueFrame sends a frame. It waits while the buffer is full.
-func (l *lane) queueFrame(frame func([]byte) []byte) error { return l.bufferFrame(frame, 0) }
+func (l *frameConn) queueFrame(frame func([]byte) []byte) error { return l.bufferFrame(frame, 0) }
 
 // queueFrameCorked is like queueFrame, but batches small frames. The batch is sent on the next queueFrame or uncork, or
 // once it reaches gatherSize bytes. Batching pays off because one write costs about the same for thirty small frames as for
 // one.
-func (l *lane) queueFrameCorked(frame func([]byte) []byte) error {
+func (l *frameConn) queueFrameCorked(frame func([]byte) []byte) error {
 	return l.bufferFrame(frame, gatherSize)
 }
 
 // uncork sends the gathered frames.
-func (l *lane) uncork() {
+func (l *frameConn) uncork() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.corked {
@@ -119,11 +117,11 @@ func (l *lane) uncork() {
 
 // bufferFrame adds a frame to the buffer. If the buffer is then shorter than `enough` bytes, it is not sent
 // until more frames are added or uncork is called.
-func (l *lane) bufferFrame(frame func([]byte) []byte, enough int) error {
+func (l *frameConn) bufferFrame(frame func([]byte) []byte, enough int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	for len(l.sendBuf) >= laneBufferSize && l.err == nil && !l.closed {
+	for len(l.sendBuf) >= sendBufferSize && l.err == nil && !l.closed {
 		l.stateCond.Wait()
 	}
 	if l.err != nil {
@@ -145,14 +143,7 @@ func (l *lane) bufferFrame(frame func([]byte) []byte, enough int) error {
 	return nil
 }
 
-// bufferedBytes returns how many bytes are waiting to be sent.
-func (l *lane) bufferedBytes() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.sendBuf)
-}
-
-func (l *lane) sendLoop() {
+func (l *frameConn) sendLoop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -183,7 +174,7 @@ func (l *lane) sendLoop() {
 
 // keepaliveLoop sends a Noop after each interval in which nothing else was sent (see keepaliveInterval).
 // Otherwise the other side would treat the connection as lost.
-func (l *lane) keepaliveLoop() {
+func (l *frameConn) keepaliveLoop() {
 	t := time.NewTicker(keepaliveInterval)
 	defer t.Stop()
 
@@ -206,7 +197,7 @@ func (l *lane) keepaliveLoop() {
 }
 
 // abort closes the connection at once.
-func (l *lane) abort(err error) {
+func (l *frameConn) abort(err error) {
 	l.mu.Lock()
 	if l.err == nil {
 		l.err = err
@@ -217,7 +208,7 @@ func (l *lane) abort(err error) {
 }
 
 // close sends the buffered frames, and then closes the connection.
-func (l *lane) close() {
+func (l *frameConn) close() {
 	l.mu.Lock()
 	l.closed = true
 	l.stateCond.Broadcast()
