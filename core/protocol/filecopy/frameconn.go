@@ -29,7 +29,6 @@ type frameConn struct {
 	*FrameReader
 	in                *bufio.Reader // buffers the data that FrameReader reads
 	out               io.Writer     // conn, a pacedWriter or a segmentWriter
-	codecs            []*lazyCodec
 	pacing            *Pacing
 	unackedTurnFrames atomic.Int64 // number of unanswered Turn frames
 
@@ -57,7 +56,7 @@ const (
 )
 
 // newFrameConn starts the goroutines of a connection. The connection is closed when the context ends.
-func newFrameConn(ctx context.Context, conn net.Conn, end role, c *compression, pacing *Pacing) *frameConn {
+func newFrameConn(ctx context.Context, conn net.Conn, end role, compresses bool, pacing *Pacing) *frameConn {
 	l := &frameConn{conn: conn, out: conn, pacing: pacing, quit: make(chan struct{})}
 	var source io.Reader = idleTimeoutConn{conn}
 	switch {
@@ -71,11 +70,9 @@ func newFrameConn(ctx context.Context, conn net.Conn, end role, c *compression, 
 		l.wg.Go(func() { l.confirmReadsLoop(counted) })
 	}
 
-	if c != nil {
-		reader := &segmentReader{conn: bufio.NewReader(source), codec: lazyCodec{newCodec: c.newCodec}}
-		writer := &segmentWriter{conn: l.out, gauge: &c.gauge, codec: lazyCodec{newCodec: c.newCodec}}
-		source, l.out = reader, writer
-		l.codecs = []*lazyCodec{&reader.codec, &writer.codec}
+	if compresses {
+		source = &segmentReader{conn: bufio.NewReader(source)}
+		l.out = &segmentWriter{conn: l.out}
 	}
 
 	l.in = bufio.NewReaderSize(source, 64<<10)
@@ -217,7 +214,4 @@ func (l *frameConn) close() {
 	l.wg.Wait()
 	l.stopContextWatch()
 	l.conn.Close()
-	for _, codec := range l.codecs {
-		codec.close()
-	}
 }

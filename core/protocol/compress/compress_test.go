@@ -1,24 +1,21 @@
-package zstdcodec
+package compress
 
 import (
 	"bytes"
 	"crypto/rand"
-	"errors"
 	"testing"
-
-	"fleet.example/fleet/core/protocol/filecopy"
 )
 
 func TestEachSegmentDecompressesOnArrival(t *testing.T) {
-	var sender, receiver codec
-	defer receiver.Close()
+	var sender Encoder
+	var receiver Decoder
 
-	for _, size := range []int{1, 300, 128 << 10, 128<<10 + 1, filecopy.MaxSegment, 7, filecopy.MaxSegment, filecopy.MaxSegment} {
+	for _, size := range []int{1, 300, 128 << 10, 128<<10 + 1, MaxSegment, 7, MaxSegment, MaxSegment} {
 		random := make([]byte, size)
 		rand.Read(random)
 		for _, plain := range [][]byte{random, make([]byte, size), random} {
 			compressed, err := sender.Compress(plain)
-			if err != nil || len(compressed) > filecopy.MaxCompressedSegment {
+			if err != nil || len(compressed) > MaxCompressedSegment {
 				t.Fatalf("%d bytes became %d: %v", size, len(compressed), err)
 			}
 			if got, err := receiver.Decompress(compressed, size); err != nil || !bytes.Equal(got, plain) {
@@ -29,17 +26,15 @@ func TestEachSegmentDecompressesOnArrival(t *testing.T) {
 }
 
 func FuzzDecompress(f *testing.F) {
-	valid, _ := new(codec).Compress(make([]byte, 1000))
+	valid, _ := new(Encoder).Compress(make([]byte, 1000))
 	f.Add(valid, uint16(1000))
 	f.Add(valid, uint16(1001))
 	f.Add(valid[:len(valid)-1], uint16(1000))
 	f.Add([]byte("\x28\xb5\x2f\xfd\x00\xa8\x09\x00\x00x"), uint16(1)) // asks for a window of 2 GiB
 
 	f.Fuzz(func(t *testing.T, compressed []byte, size uint16) {
-		var c codec
-		defer c.Close()
-		plain, err := c.Decompress(compressed, int(size))
-		if !errors.Is(err, filecopy.ErrMalformed) && len(plain) != int(size) {
+		plain, err := new(Decoder).Decompress(compressed, int(size))
+		if err == nil && len(plain) != int(size) {
 			t.Errorf("got %d bytes, want %d: %v", len(plain), size, err)
 		}
 	})

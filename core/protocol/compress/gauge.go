@@ -1,12 +1,11 @@
-package filecopy
+package compress
 
 import (
-	"sync"
 	"time"
 )
 
 const (
-	// trialBytes is how much compressed output a copy sends before it judges the link. It exceeds the buffers of SSH and the
+	// trialBytes is how much compressed output a stream sends before it judges the link. It exceeds the buffers of SSH and the
 	// sockets, which make any link look fast at first.
 	trialBytes = 8 << 20
 	// probeBytes is the amount over which the link's speed is measured.
@@ -18,9 +17,7 @@ const (
 )
 
 // linkGauge decides whether to compress. Compression pays while the codec saves bytes faster than the link could carry them.
-// It is safe for concurrent use.
 type linkGauge struct {
-	mu              sync.Mutex
 	compressedBytes int64         // compressed bytes so far
 	savedBytes      int64         // bytes that compression has saved
 	codecTime       time.Duration // the time that this took
@@ -30,23 +27,16 @@ type linkGauge struct {
 }
 
 func (g *linkGauge) favorsCompression(now time.Time) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	return g.compressedBytes < trialBytes || now.Before(g.linkSlowUntil)
 }
 
 func (g *linkGauge) recordCompression(plain, compressed int, took time.Duration) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	g.compressedBytes += int64(compressed)
 	g.savedBytes += int64(plain - compressed)
 	g.codecTime += took
 }
 
 func (g *linkGauge) recordWrite(bytes int64, took time.Duration, now time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-
 	g.sampleBytes += bytes
 	g.sampleWriteTime += took
 	breakEven := max(slowLinkSpeed, float64(g.savedBytes)/max(g.codecTime, time.Millisecond).Seconds())

@@ -1,4 +1,4 @@
-package filecopy
+package compress
 
 import (
 	"testing"
