@@ -53,3 +53,20 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 		}
 	})
 }
+
+func TestGrownHoldTakesMoreBeforeItWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := CreateHeld(t.TempDir()+"/spool", 16*MinLimit, MinLimit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close()
+
+		s.GrowHold(4 * MinLimit)
+		go write(s, Stdout, make([]byte, 8*MinLimit))
+		synctest.Wait()
+		if held := s.State().EndOffset; held < 3*MinLimit || held > 4*MinLimit {
+			t.Errorf("the spool holds %d bytes, want nearly %d", held, 4*MinLimit)
+		}
+	})
+}

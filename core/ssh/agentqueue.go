@@ -41,6 +41,7 @@ type sshAgentQueue struct {
 	pendingSignatures atomic.Int32              // signatures that have no response yet
 	lastSignedAt      atomic.Pointer[time.Time] // when the last one succeeded
 	lastRefusedAt     atomic.Pointer[time.Time] // when the last one failed
+	lastAttendedAt    atomic.Pointer[time.Time] // see noteSignature
 }
 
 // isBusy reports whether the ssh-agent is signing, or has had no time to serve the requests behind a refused signature.
@@ -144,6 +145,7 @@ func (k queuedAgentSigner) Sign(random io.Reader, data []byte) (*ssh.Signature, 
 }
 
 func (k queuedAgentSigner) SignWithAlgorithm(random io.Reader, data []byte, algorithm string) (signature *ssh.Signature, err error) {
+	defer k.waiter.queue.noteSignature(k.PublicKey(), time.Now())
 	err = k.waiter.sign(k.agentConn, func() (err error) {
 		signature, err = k.AlgorithmSigner.SignWithAlgorithm(random, data, algorithm)
 		return err

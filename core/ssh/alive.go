@@ -1,6 +1,7 @@
 package ssh
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"strings"
@@ -102,6 +103,26 @@ func (c *Conn) sendKeepalive() error {
 
 	return err
 }
+
+// timeKeepalive is like sendKeepalive, and records the round trip.
+func (c *Conn) timeKeepalive() error {
+	began := time.Now()
+	err := c.sendKeepalive()
+	if took, best := int64(time.Since(began)), c.fastestPing.Load(); err == nil && (best == 0 || took < best) {
+		c.fastestPing.Store(took)
+	}
+	return err
+}
+
+// MeasureRoundTrip sends a few keepalives. Call it right after the login, before any queue has filled. The first one can wait for
+// the server to set up the user's session.
+func (c *Conn) MeasureRoundTrip() {
+	for i := 0; i < 3 && c.timeKeepalive() == nil; i++ {
+	}
+}
+
+// RoundTrip returns the time of the fastest keepalive. A busy host inflates that less than LoginRTT, which stands in for it at first.
+func (c *Conn) RoundTrip() time.Duration { return cmp.Or(time.Duration(c.fastestPing.Load()), c.rtt) }
 
 // LoginRTT returns the round-trip time that was measured during the login.
 func (c *Conn) LoginRTT() time.Duration { return c.rtt }

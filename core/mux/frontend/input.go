@@ -70,6 +70,9 @@ func (a *muxRun) recordInput(p []byte) {
 		at := int(a.inputBytesRead % inputReplaySize)
 		n := min(len(p), inputReplaySize-at)
 		if at == len(a.inputRing) {
+			if at > pipeSize && cap(a.inputRing) < inputReplaySize { // spare a large input the copies of further growth
+				a.inputRing = slices.Grow(a.inputRing, inputReplaySize-at)
+			}
 			a.inputRing = append(a.inputRing, p[:n]...)
 		} else {
 			copy(a.inputRing[at:], p[:n])

@@ -54,6 +54,15 @@ func serveAgent(request xssh.NewChannel, machine string) {
 
 // agentAt returns the state for the machine m_1, on a connection that leads to the given machine.
 func agentAt(t *testing.T, machine string) *agentdState {
+	conn := connToAgent(t, machine, func(c net.Conn) net.Conn { return c })
+	g := &agentdState{server: new(Server), machineID: "m_1", conn: conn, dialer: ssh.NewAgentdDialer(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
+	t.Cleanup(g.closeSpares)
+	t.Cleanup(g.server.wg.Wait)
+	return g
+}
+
+// connToAgent logs in at a new SSH server, whose end of the connection passes through wrap().
+func connToAgent(t *testing.T, machine string, wrap func(net.Conn) net.Conn) *ssh.Conn {
 	key, keyErr := xssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err := errors.Join(keyErr, err); err != nil {
@@ -69,7 +78,7 @@ func agentAt(t *testing.T, machine string) *agentdState {
 			return
 		}
 
-		_, channels, requests, err := xssh.NewServerConn(c, conf)
+		_, channels, requests, err := xssh.NewServerConn(wrap(c), conf)
 		if err != nil {
 			return
 		}
@@ -93,11 +102,7 @@ func agentAt(t *testing.T, machine string) *agentdState {
 	if err := conn.PinHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
-
-	g := &agentdState{server: new(Server), machineID: "m_1", conn: conn, dialer: ssh.NewAgentdDialer(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
-	t.Cleanup(g.closeSpares)
-	t.Cleanup(g.server.wg.Wait)
-	return g
+	return conn
 }
 
 func TestNewConnectionGivesTokenOnlyAfterMatch(t *testing.T) { // R5

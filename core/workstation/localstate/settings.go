@@ -32,7 +32,8 @@ type settingsFile struct {
 	Updates   *string `toml:"updates"`
 	DetachKey *string `toml:"detach_key"`
 
-	NoBackupCopy *bool `toml:"no_backup_copy"` // only fleet config has the flag
+	OneConnection *bool `toml:"one_connection"`
+	NoBackupCopy  *bool `toml:"no_backup_copy"` // only fleet config has the flag
 
 	Transports []transportTable `toml:"transport"` // has no corresponding flag
 }
@@ -140,7 +141,8 @@ func LoadSettingsWithSources(d Dirs) (values, from map[string]string, err error)
 		set("team-admin", f.TeamAdmin)
 		set("detach-key", f.DetachKey)
 		set("updates", f.Updates)
-		for name, v := range map[string]*bool{"no-input": f.NoInput, "verbose": f.Verbose, "no-mux": f.NoMux, "no-backup-copy": f.NoBackupCopy} {
+		for name, v := range map[string]*bool{"no-input": f.NoInput, "verbose": f.Verbose, "no-mux": f.NoMux,
+			"one-connection": f.OneConnection, "no-backup-copy": f.NoBackupCopy} {
 			if v != nil {
 				set(name, new(strconv.FormatBool(*v)))
 			}

@@ -56,6 +56,19 @@ func (l *reconnectingTarget) ConnState(ctx context.Context) wire.SSHConnState {
 	return agentclient.ConnStateOf(ctx, l.current.Load().Target)
 }
 
+// RoundTrip implements agentclient.LaneDialer.
+func (l *reconnectingTarget) RoundTrip() time.Duration {
+	if d, has := l.current.Load().Target.(agentclient.LaneDialer); has {
+		return d.RoundTrip()
+	}
+	return 0
+}
+
+// DialLane implements agentclient.LaneDialer.
+func (l *reconnectingTarget) DialLane(ctx context.Context, connection int) (net.Conn, error) {
+	return l.current.Load().Target.(agentclient.LaneDialer).DialLane(ctx, connection)
+}
+
 // SetPerson is called by reach.Agent.SetPerson.
 func (l *reconnectingTarget) SetPerson(p reach.Person) { l.opener.attendingUser.Store(&p) }
 

@@ -1,0 +1,139 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+// distantConn makes every round trip long enough for further connections.
+type distantConn struct{ net.Conn }
+
+func (c distantConn) Write(p []byte) (int, error) {
+	<-time.After(minRoundTripForConns)
+	return c.Conn.Write(p)
+}
+
+func distantLogin(t *testing.T) *ssh.Conn {
+	conn := connToAgent(t, "m_1", func(c net.Conn) net.Conn { return distantConn{c} })
+	conn.MeasureRoundTrip()
+	return conn
+}
+
+// laneServer has one connection, and counts further logins.
+type laneServer struct {
+	*Server
+	logins atomic.Int32
+}
+
+func newLaneServer(t *testing.T, first *ssh.Conn, route *sshconfig.Chain, further func() (*ssh.Conn, error)) *laneServer {
+	s := new(laneServer)
+	s.Server = New(Config{Dial: func(context.Context, *sshconfig.Chain, func(string, ...any), io.Writer) (*ssh.Conn, error) {
+		s.logins.Add(1)
+		return further()
+	}})
+
+	w, err := s.acquireConn(mux.Hello{RouteKey: "box"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.conn, w.connDone, w.sshRoute = first, first.Done(), route
+
+	t.Cleanup(func() {
+		for _, w := range s.conns {
+			w.closeWithReason("")
+		}
+		s.wg.Wait()
+	})
+	return s
+}
+
+func (s *laneServer) lane(t *testing.T, connection int) (release func(), _ error) {
+	client, other := net.Pipe()
+	defer other.Close()
+	h := mux.Hello{Op: mux.OpLane, RouteKey: "box", RuntimeDir: "/run", LaneConn: connection}
+	_, release, err := (&requester{server: s.Server, hello: h, conn: client}).openLane(t.Context())
+	return release, err
+}
+
+func TestFurtherLoginsSurpriseNobody(t *testing.T) { // R32
+	attended := func(t *testing.T) *ssh.Conn {
+		conn := distantLogin(t)
+		conn.MarkAttended()
+		return conn
+	}
+
+	for _, c := range []struct {
+		name           string
+		first, further func(*testing.T) *ssh.Conn // without further, the server refuses
+		wantLogins     int32
+	}{
+		{name: "unattended", first: distantLogin, further: distantLogin, wantLogins: 2},
+		{name: "attended", first: attended, further: distantLogin},
+		{name: "refused", first: distantLogin, wantLogins: 1},
+		{name: "the further login asks", first: distantLogin, further: attended, wantLogins: 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			s := newLaneServer(t, c.first(t), new(sshconfig.Chain), func() (*ssh.Conn, error) {
+				if c.further == nil {
+					return nil, errors.New("refused")
+				}
+				return c.further(t), nil
+			})
+
+			for _, connection := range []int{1, 2, 1, maxLaneConns + 1} {
+				s.lane(t, connection)
+			}
+			if got := s.logins.Load(); got != c.wantLogins {
+				t.Errorf("got %d further logins, want %d", got, c.wantLogins)
+			}
+			if _, err := s.lane(t, 0); err != nil {
+				t.Errorf("a lane on the first connection: %v", err)
+			}
+		})
+	}
+}
+
+func TestMuxLimitsLanes(t *testing.T) {
+	conn := connToAgent(t, "m_1", func(c net.Conn) net.Conn { return c })
+	s := newLaneServer(t, conn, new(sshconfig.Chain), nil)
+
+	var release func()
+	for range maxLanes {
+		var err error
+		if release, err = s.lane(t, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := s.lane(t, 0); err != errNoLane {
+		t.Errorf("beyond the limit: got %v", err)
+	}
+
+	release()
+	if _, err := s.lane(t, 0); err != nil {
+		t.Errorf("after a lane has ended: %v", err)
+	}
+}
+
+func TestIdleFurtherConnectionIsClosed(t *testing.T) { // R32
+	s := New(Config{}) // a private mux keeps its other connections
+	primary, _ := s.acquireConn(mux.Hello{RouteKey: "box"})
+	further, _ := s.acquireConnBeside(primary, mux.Hello{RouteKey: "box", LaneConn: 1})
+	for _, w := range []*sharedConn{primary, further} {
+		w.release()
+		w.usedAt = time.Now().Add(-laneConnIdleTimeout - time.Second)
+		s.maintainConn(w, false)
+	}
+	if len(s.conns) != 1 || s.conns["box"] != primary {
+		t.Errorf("the mux keeps %v", s.conns)
+	}
+}
