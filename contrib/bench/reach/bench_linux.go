@@ -20,10 +20,11 @@
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
 //   - distance: returning to a session, Ctrl-C, input and forwards at a round trip of 100 ms
+//   - streams: bulk streams at a round trip of 100 ms, over SSH and through a relay
 //   - sharing: keystrokes during a copy, and a copy beside an idle shell
 //   - upload: fleet run --file to a distant depot, compared with curl
 //   - download: a machine's download of such a file, compared with curl
-//   - relayed: output, forwards and copies through a relay, compared with ssh and scp through a TCP proxy
+//   - relayed: output, forwards and copies through a nearby relay, compared with ssh and scp through a TCP proxy
 //   - cipher: the CPU time of a relay on a processor without AES instructions, compared with sshd
 //   - scrollback: the bytes that fleet attach receives after a file listing, compared with tmux
 //   - throughput: fleet run --file through a nearby depot to a machine
@@ -88,7 +89,7 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
 		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"smallfiles", smallCopies},
-		{"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
+		{"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"streams", streams},
 		{"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
 		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays},
 		{"download", download}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback}} {
@@ -174,8 +175,9 @@ type bench struct {
 	lab      *lab.Lab
 	dir, bin string
 	planed   *exec.Cmd
-	login    string   // a line for the /etc/environment of a farBox
-	pace     []string // the flags of planed that set the check-in interval
+	link     *lab.Link // see farHost
+	login    string    // a line for the /etc/environment of a farBox
+	pace     []string  // the flags of planed that set the check-in interval
 }
 
 func (b *bench) line(name, program string, args ...string) line {
@@ -240,6 +242,9 @@ func (b *bench) plane(ctx context.Context) error {
 }
 
 func (b *bench) stop() {
+	if b.link != nil {
+		b.link.Close()
+	}
 	if b.planed != nil && b.planed.Process != nil {
 		b.planed.Process.Kill()
 		b.planed.Wait()

@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
 const (
@@ -26,7 +23,7 @@ const (
 func copies(ctx context.Context, b *bench) error { return withCopier(ctx, b, timeCopies) }
 
 func gigabyte(ctx context.Context, b *bench) error {
-	return withCopier(ctx, b, func(c copier, _ *wan.Proxy) error {
+	return withCopier(ctx, b, func(c copier) error {
 		if err := c.make(); err != nil {
 			return err
 		}
@@ -35,7 +32,7 @@ func gigabyte(ctx context.Context, b *bench) error {
 }
 
 func smallCopies(ctx context.Context, b *bench) error {
-	return withCopier(ctx, b, func(c copier, _ *wan.Proxy) error {
+	return withCopier(ctx, b, func(c copier) error {
 		if err := c.make(); err != nil {
 			return err
 		}
@@ -43,27 +40,14 @@ func smallCopies(ctx context.Context, b *bench) error {
 	})
 }
 
-// withCopier installs a host behind a proxy, opens the connections of fleet and ssh to it, and calls measure.
-func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) error) (err error) {
-	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
+// withCopier installs a host behind a link, opens the connections of fleet and ssh to it, and calls measure.
+func withCopier(ctx context.Context, b *bench, measure func(copier) error) (err error) {
+	h, err := b.farHost(ctx, lab.HostSpec{})
 	if err != nil {
 		return err
 	}
 
-	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, far.Close()) }()
-
-	_, port, err := net.SplitHostPort(far.Addr())
-	if err != nil {
-		return err
-	}
-
-	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
-	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n  ControlPath %s/cm-%%n\n",
-		port, b.dir), "box "+key+"\n")
+	file, err := b.boxConfig(h, "")
 	if err != nil {
 		return err
 	}
@@ -74,19 +58,15 @@ func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) 
 	if err := b.do("fleet", "install", "box", "-F", file, "--name", "box", "--trust", "known_hosts"); err != nil {
 		return err
 	}
-	if err := b.do("fleet", "mux", "start"); err != nil {
+
+	defer b.disconnect()
+	if err := b.reconnectAt(lab.Distance{}); err != nil {
 		return err
 	}
-	defer b.do("fleet", "mux", "stop")
-
-	if err := b.cmd("ssh", "-F", file, "-fNM", "box").Run(); err != nil {
-		return fmt.Errorf("ssh -M: %w", err)
-	}
-	defer b.cmd("ssh", "-F", file, "-O", "exit", "box").Run()
-	return measure(copier{b, file}, far)
+	return measure(copier{b, file})
 }
 
-func timeCopies(c copier, far *wan.Proxy) error {
+func timeCopies(c copier) error {
 	if err := c.make(); err != nil {
 		return err
 	}
@@ -99,7 +79,9 @@ func timeCopies(c copier, far *wan.Proxy) error {
 		{20 * time.Millisecond, []func(time.Duration) error{func(rtt time.Duration) error { return c.small("few", smallAway, rtt) }}},
 		{100 * time.Millisecond, []func(time.Duration) error{c.large}},
 	} {
-		far.SetProfile(wan.Profile{Delay: d.rtt / 2})
+		if err := c.reconnectAt(lab.Distance{RoundTrip: d.rtt}); err != nil {
+			return err
+		}
 		for _, do := range d.do {
 			if err := do(d.rtt); err != nil {
 				return err

@@ -3,15 +3,19 @@ package main
 import (
 	"context"
 	"fmt"
+	"time"
 
-	"fleet.example/fleet/contrib/test/lab/wan"
+	"fleet.example/fleet/contrib/test/lab"
 )
 
 // copyBytes compares the bytes that fleet cp and rsync -z send over an open SSH connection, in both directions. The tree is
 // this repository's core/cli and core/workstation, so it must run in the root of a checkout.
 func copyBytes(ctx context.Context, b *bench) error {
-	return withCopier(ctx, b, func(c copier, link *wan.Proxy) error {
-		sent := func() int64 { return link.Forwarded(wan.Up) + link.Forwarded(wan.Down) }
+	return withCopier(ctx, b, func(c copier) error {
+		if err := c.setDistance(lab.Distance{RoundTrip: time.Microsecond}); err != nil { // only a link with a distance counts
+			return err
+		}
+
 		const prepare = `mkdir tree; cp -R "$repo/core/cli" "$repo/core/workstation" tree
 			seq -f 'Dec 30 09:00:00 box app[123]: request %g served in 12 ms' 185000 >log; fleet cp log box:log`
 		if err := c.shell(prepare); err != nil {
@@ -28,7 +32,7 @@ func copyBytes(ctx context.Context, b *bench) error {
 				if err := c.shell(script); err != nil {
 					return err
 				}
-				after[i] = sent()
+				after[i] = c.link.Bytes()
 			}
 			fmt.Printf("%s: fleet cp %d bytes, rsync -z %d bytes\n", row.name, after[1]-after[0], after[2]-after[1])
 		}

@@ -4,19 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"net"
-	"strings"
 	"time"
 
 	"github.com/creack/pty"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
 const (
-	oneWay    = 50 * time.Millisecond
 	slowBytes = 20e6 / 8 // per second
 	fastBytes = 200e6 / 8
 	farRounds = 3
@@ -27,17 +24,16 @@ const (
 type farBox struct {
 	*bench
 	host *lab.Host
-	link *wan.Proxy
 	file string // the configuration of ssh
 }
 
 // distance compares everyday work on a distant machine with ssh and tmux.
 func distance(ctx context.Context, b *bench) error {
-	return onFarBox(ctx, b, farBox.returns, farBox.interrupts, farBox.forwards, farBox.input, farBox.largeCopy)
+	return onFarBox(ctx, b, farBox.returns, farBox.interrupts, farBox.forwards, farBox.input)
 }
 
 func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) error {
-	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
+	h, err := b.farHost(ctx, lab.HostSpec{})
 	if err != nil {
 		return err
 	}
@@ -47,15 +43,7 @@ func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) err
 	}
 
 	f := farBox{bench: b, host: h}
-	if f.link, err = wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{}); err != nil {
-		return err
-	}
-	defer f.link.Close()
-
-	_, port, _ := net.SplitHostPort(f.link.Addr())
-	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
-	f.file, err = b.config(fmt.Sprintf("Host box\n  HostName 127.0.0.1\n  Port %s\n  User dana\n  HostKeyAlias box\n  ControlPath %s/cm\n",
-		port, b.dir), "box "+key+"\n")
+	f.file, err = b.boxConfig(h, "")
 	if err := cmp.Or(err, b.plane(ctx)); err != nil {
 		return err
 	}
@@ -64,10 +52,8 @@ func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) err
 		return err
 	}
 
-	f.setSpeed(slowBytes)
-	defer f.script("fleet mux stop; $ssh -O exit box")
-
-	if err := f.script("fleet mux start; fleet exec box -- true; $ssh -fNM box >/dev/null 2>&1; head -c 30000000 /dev/urandom >dump"); err != nil {
+	defer b.disconnect()
+	if err := errors.Join(f.setSpeed(slowBytes), f.script("head -c 30000000 /dev/urandom >dump")); err != nil {
 		return err
 	}
 
@@ -80,8 +66,8 @@ func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) err
 	return nil
 }
 
-func (f farBox) setSpeed(perSecond int) {
-	f.link.SetProfile(wan.Profile{Delay: oneWay, UpBytes: perSecond, DownBytes: perSecond})
+func (f farBox) setSpeed(perSecond int) error {
+	return f.reconnectAt(lab.Distance{RoundTrip: roundTrip, BytesPerSecond: perSecond})
 }
 
 // shellArgs returns the arguments of sh for a script in which $ssh has its configuration.
@@ -135,12 +121,12 @@ $ssh box "tmux new -d '$job'"'; touch printed; until [ $(wc -l <printed) = 2 ]; 
 	}
 
 	for _, command := range []string{"$ssh -t box tmux attach", "fleet attach box job"} {
-		before := f.link.Forwarded(wan.Down)
+		before := f.link.Bytes()
 		attach := func() error { return f.inWindow(command, func(p *typist) error { return p.await("latest-line") }) }
 		if err := turns(farRounds, line{command + ", after " + output, attach}); err != nil {
 			return err
 		}
-		fmt.Printf("  %d kB each\n", (f.link.Forwarded(wan.Down)-before)/farRounds/1000)
+		fmt.Printf("  %d kB each\n", (f.link.Bytes()-before)/farRounds/1000)
 	}
 
 	return nil
@@ -169,7 +155,9 @@ func (f farBox) interrupts() error {
 }
 
 func (f farBox) input() error {
-	f.setSpeed(fastBytes)
+	if err := f.setSpeed(fastBytes); err != nil {
+		return err
+	}
 	return turns(farRounds,
 		f.line("ssh, 30 MB of input", "sh", f.shellArgs("$ssh box wc -c <dump")...),
 		f.line("fleet exec -i, 30 MB of input", "sh", f.shellArgs("fleet exec -i box -- wc -c <dump")...))
@@ -194,13 +182,4 @@ $ssh -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box`)
 		}
 		return turns(farRounds, requests("ssh -L", "18081"), requests("fleet forward", "18082"))
 	})
-}
-
-// largeCopy shows that a copy fills a fast link.
-func (f farBox) largeCopy() error {
-	f.setSpeed(0)
-	if err := f.script("head -c 1G /dev/urandom >large"); err != nil {
-		return err
-	}
-	return turns(1, f.line("fleet cp, 1 GiB without a limit", "fleet", "cp", f.dir+"/large", "box:"))
 }

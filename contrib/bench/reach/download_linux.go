@@ -5,64 +5,58 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"time"
 
-	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 // download measures how long a distant machine takes to get the files of an order.
 func download(ctx context.Context, b *bench) error {
 	return onFarBox(ctx, b, func(f farBox) error {
-		f.link.SetProfile(wan.Profile{})
-		return f.withDepot(ctx, func(link *wan.Proxy) error {
-			if err := f.downloads(ctx, link, 96, fastBytes); err != nil {
+		return f.withDepot(func() error {
+			if err := f.downloads(ctx, 96, fastBytes); err != nil {
 				return err
 			}
-			return f.downloads(ctx, link, 12, slowBytes)
+			return f.downloads(ctx, 12, slowBytes)
 		})
 	})
 }
 
-func (f farBox) downloads(ctx context.Context, link *wan.Proxy, mib, perSecond int) error {
-	profile := sharedLink(2*oneWay, perSecond)
+func (f farBox) downloads(ctx context.Context, mib, perSecond int) error {
+	if err := f.setSpeed(perSecond); err != nil {
+		return err
+	}
 	name := fmt.Sprintf("%d MiB at %d Mbit/s", mib, perSecond*8/1e6)
 
 	var took []time.Duration
 	var bytes int64
-	var connections int
 	for round := range farRounds {
 		id := fmt.Sprintf("files-%d-%d", mib, round)
-		link.SetProfile(wan.Profile{})
 		err := f.script(fmt.Sprintf("head -c %dM /dev/urandom >large; fleet drain box; fleet run box --detach --id %s --file large -- touch /tmp/%[2]s; sync", mib, id))
 		if err != nil {
 			return err
 		}
 
-		link.SetProfile(profile)
-		bytes, connections = link.Forwarded(wan.Down), link.Accepted()
+		bytes = f.link.Bytes()
 		d, err := f.untilCommandStarts(ctx, id)
 		if err != nil {
 			return err
 		}
 		took = append(took, d)
-		bytes, connections = link.Forwarded(wan.Down)-bytes, link.Accepted()-connections
+		bytes = f.link.Bytes() - bytes
 	}
 	spread("from an order's claim to its command, "+name, took)
-	fmt.Printf("  %d bytes and %d connections, including those for the result\n", bytes, connections)
+	fmt.Printf("  %d bytes, including those for the result\n", bytes)
 
-	server := httptest.NewTLSServer(http.FileServer(http.Dir(f.dir)))
-	defer server.Close()
-	peer, err := wan.Listen(ctx, "127.0.0.1:0", server.Listener.Addr().String(), profile)
+	server, err := f.serveTLS(http.FileServer(http.Dir(f.dir)))
 	if err != nil {
 		return err
 	}
-	defer peer.Close()
+	defer server.Close()
 
 	defer os.Remove(f.dir + "/received")
-	return turns(farRounds, f.line("curl, "+name, "sh", f.shellArgs("curl -fsSk -o received https://"+peer.Addr()+"/large")...))
+	return turns(farRounds, f.behindLink("curl, "+name, "curl -fsSk -o received "+server.URL+"/large"))
 }
 
 // untilCommandStarts lets the machine claim a waiting order, whose command creates /tmp/ID. The lab's hosts share one clock.

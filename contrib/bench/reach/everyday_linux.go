@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 
-	"fleet.example/fleet/contrib/test/lab/wan"
+	"fleet.example/fleet/contrib/test/lab"
 )
 
 // script returns a line that is named after its shell command.
@@ -13,12 +13,14 @@ func (c copier) script(command string) line {
 
 // manySources compares fleet cp with rsync for 100 small files that are named one by one, at a round trip of 100 ms.
 func manySources(ctx context.Context, b *bench) error {
-	return withCopier(ctx, b, func(c copier, link *wan.Proxy) error {
+	return withCopier(ctx, b, func(c copier) error {
 		if err := c.shell(`mkdir conf; for i in $(seq 100); do seq $i 500 >conf/$i.conf; done; fleet cp -r conf box:`); err != nil {
 			return err
 		}
 
-		link.SetProfile(wan.Profile{Delay: oneWay})
+		if err := c.reconnectAt(lab.Distance{RoundTrip: roundTrip}); err != nil {
+			return err
+		}
 		empty := c.script(`rm -rf back; mkdir back; $RSYNC_RSH box 'rm -rf etc; mkdir etc'`)
 		return turnsApart(3, empty.do,
 			c.script("rsync -a conf/*.conf box:etc/"),
@@ -30,7 +32,7 @@ func manySources(ctx context.Context, b *bench) error {
 
 // changedImage uploads 256 MiB over an older file of the same size, in which every block differs.
 func changedImage(ctx context.Context, b *bench) error {
-	return withCopier(ctx, b, func(c copier, _ *wan.Proxy) error {
+	return withCopier(ctx, b, func(c copier) error {
 		if err := c.shell("head -c 256M /dev/urandom >image"); err != nil {
 			return err
 		}
@@ -45,7 +47,7 @@ func changedImage(ctx context.Context, b *bench) error {
 
 // pipedInput compares fleet exec -i with ssh for an archive of 1 GB, without added delay.
 func pipedInput(ctx context.Context, b *bench) error {
-	return withCopier(ctx, b, func(c copier, _ *wan.Proxy) error {
+	return withCopier(ctx, b, func(c copier) error {
 		if err := c.shell("head -c 1GB /dev/urandom >data; sync data"); err != nil {
 			return err
 		}

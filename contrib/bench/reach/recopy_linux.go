@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/contrib/test/lab/wan"
+	"fleet.example/fleet/contrib/test/lab"
 )
 
 // recopiedTree is the path of a large tree. If it is empty, the source of Go's standard library is used.
@@ -26,14 +26,16 @@ func (tree recopiedTree) measure(ctx context.Context, b *bench) error {
 		return err
 	}
 
-	return withCopier(ctx, b, func(c copier, link *wan.Proxy) error {
-		link.SetProfile(sharedLink(2*oneWay, 20e6/8))
+	return withCopier(ctx, b, func(c copier) error {
+		if err := c.reconnectAt(lab.Distance{RoundTrip: roundTrip, BytesPerSecond: slowBytes}); err != nil {
+			return err
+		}
 		for _, row := range []struct{ name, before string }{
 			{"into an empty directory", "$RSYNC_RSH box 'rm -rf copy; mkdir copy'"},
 			{"unchanged", "true"},
 			{"with new times", "find tree -type f -exec touch {} +"},
 		} {
-			if err := c.recopy(link, row.name, row.before); err != nil {
+			if err := c.recopy(row.name, row.before); err != nil {
 				return err
 			}
 		}
@@ -42,15 +44,14 @@ func (tree recopiedTree) measure(ctx context.Context, b *bench) error {
 }
 
 // recopy prints each tool's median time, and the bytes of its last copy.
-func (c copier) recopy(link *wan.Proxy, name, before string) error {
+func (c copier) recopy(name, before string) error {
 	const rounds = 3
 	moved := map[string]int64{}
-	total := func() int64 { return link.Forwarded(wan.Up) + link.Forwarded(wan.Down) }
 	tool := func(command string) line {
 		return line{command + ", " + name, func() error {
-			start := total()
+			start := c.link.Bytes()
 			err := c.shell(command + " tree/. box:copy")
-			moved[command] = total() - start
+			moved[command] = c.link.Bytes() - start
 			return err
 		}}
 	}

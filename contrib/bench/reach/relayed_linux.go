@@ -2,66 +2,112 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"time"
 
+	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
-// relayedStreams compares bulk transfers through a relay with ssh and scp through a TCP proxy, which stands for the depot.
+// relayedStreams compares bulk transfers through a nearby relay with ssh and scp through a TCP proxy, which stands for the depot.
 func relayedStreams(ctx context.Context, b *bench) error {
 	return onFarBox(ctx, b, func(f farBox) error {
-		return f.withDepot(ctx, func(depot *wan.Proxy) error {
-			if err := f.prepareRelay(); err != nil {
-				return err
-			}
-			return f.inWindow("fleet forward --via-depot box 18082:8080", func(p *typist) error {
-				if err := p.await(" -> "); err != nil {
-					return err
-				}
-				if err := f.compareStreams(depot, 0, 128); err != nil {
-					return err
-				}
-				return f.compareStreams(depot, 2*oneWay, 32)
-			})
-		})
+		proxy, err := wan.Listen(ctx, "127.0.0.1:0", f.host.Addr()+":22", wan.Profile{})
+		if err != nil {
+			return err
+		}
+		defer proxy.Close()
+
+		_, port, _ := net.SplitHostPort(proxy.Addr())
+		peer := fmt.Sprintf("-F config -o HostName=127.0.0.1 -o Port=%s -o HostKeyAlias=%s -o ControlPath=%s/proxied", port, f.host.Addr(), f.dir)
+		if err := errors.Join(f.prepareStreams(128, lab.Distance{}), f.script("ssh "+peer+" -fNM box >/dev/null 2>&1")); err != nil {
+			return err
+		}
+		defer f.script("ssh " + peer + " -O exit box")
+
+		return f.withDepot(func() error { return errors.Join(f.timePeer(farRounds, peer), f.timeStreams(farRounds, "--via-depot")) })
 	})
 }
 
-func (f farBox) prepareRelay() error {
-	f.link.SetProfile(wan.Profile{})
-	return f.script(`fleet exec --via-depot box --detach -- busybox httpd -f -p 127.0.0.1:8080
-$ssh -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box`)
+// streams compares bulk transfers of 256 MiB at a round trip of 100 ms and 1 Gbit/s.
+func streams(ctx context.Context, b *bench) error {
+	return onFarBox(ctx, b, func(f farBox) error {
+		far := lab.Distance{RoundTrip: roundTrip}
+		if err := errors.Join(f.prepareStreams(256, far), f.timePeer(1, "-F config")); err != nil {
+			return err
+		}
+
+		return errors.Join(
+			turnsApart(farRounds, func() error { return f.reconnectAt(far) }, f.stream("fleet exec box -- cat large >first")),
+			f.timeStreams(farRounds, ""),
+			turns(1, f.stream("fleet exec --one-connection box -- cat large >received"), f.stream("fleet exec --one-connection -i box -- cksum <large")),
+			f.withDepot(func() error { return f.timeStreams(farRounds, "--via-depot") }),
+			f.compareText(128, far),
+			f.compareText(8, lab.Distance{RoundTrip: roundTrip, BytesPerSecond: 10e6 / 8}))
+	})
 }
 
-func (f farBox) compareStreams(depot *wan.Proxy, roundTrip time.Duration, mib int) error {
-	f.link.SetProfile(wan.Profile{})
-	if err := f.script(fmt.Sprintf("head -c %dM /dev/urandom >large; scp -F config large box:", mib)); err != nil {
+func (f farBox) stream(script string) line { return f.line(script, "sh", f.shellArgs(script)...) }
+
+// prepareStreams puts random data in the file "large" on both sides, and serves it on the machine's port 8080.
+func (f farBox) prepareStreams(mib int, d lab.Distance) error {
+	return errors.Join(f.reconnectAt(lab.Distance{}),
+		f.script(fmt.Sprintf("head -c %dM /dev/urandom >large; scp -F config large box:; fleet exec box --detach -- busybox httpd -f -p 127.0.0.1:8080", mib)),
+		f.reconnectAt(d))
+}
+
+func (f farBox) removeCopies() error { return f.script("rm -f received; $ssh box rm -f copy") }
+
+func (f farBox) timePeer(rounds int, options string) error {
+	if err := f.script("ssh " + options + " -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box"); err != nil {
 		return err
 	}
+	return turnsApart(rounds, f.removeCopies,
+		f.stream("ssh "+options+" box cat large >received"),
+		f.stream("ssh "+options+" box cksum <large"),
+		f.stream("curl -fsS -o received http://127.0.0.1:18081/large # ssh -L"),
+		f.stream("scp "+options+" large box:copy"))
+}
 
-	f.link.SetProfile(wan.Profile{Delay: roundTrip / 2})
-	depot.SetProfile(wan.Profile{Delay: roundTrip / 4}) // a relay crosses it twice
-	row := func(name, script string) line {
-		return f.line(fmt.Sprintf("%s, %d MiB (round trip %v)", name, mib, roundTrip), "sh", f.shellArgs(script)...)
+func (f farBox) timeStreams(rounds int, flag string) error {
+	return f.inWindow("fleet forward "+flag+" box 18082:8080", func(p *typist) error {
+		if err := p.await(" -> "); err != nil {
+			return err
+		}
+		return turnsApart(rounds, f.removeCopies,
+			f.stream("fleet exec "+flag+" box -- cat large >received"),
+			f.stream("fleet exec "+flag+" -i box -- cksum <large"),
+			f.stream("fleet file cat "+flag+" box:large >received"),
+			f.stream("fleet file write "+flag+" box:copy <large"),
+			f.stream("curl -fsS -o received http://127.0.0.1:18082/large # fleet forward "+flag),
+			f.stream("fleet cp "+flag+" large box:copy"))
+	})
+}
+
+// compareText sends the sources in this machine's /usr, repeated if there are too few.
+func (f farBox) compareText(mib int, d lab.Distance) error {
+	fmt.Printf("-- %d MiB of text, %+v\n", mib, d)
+	text := fmt.Sprintf("for i in $(seq %d); do tar -cf - -C /usr include share/perl; done 2>/dev/null | head -c %[1]dM >text", mib)
+	if err := errors.Join(f.script("$ssh box '"+text+"'"), f.reconnectAt(d)); err != nil {
+		return err
 	}
-
-	remove := func() error { return f.script("rm -f received; $ssh box rm -f copy") }
-	return turnsApart(farRounds, remove,
-		row("ssh, output", "$ssh box cat large >received"),
-		row("fleet exec, output", "fleet exec --via-depot box -- cat large >received"),
-		row("ssh -L", "curl -fsS -o received http://127.0.0.1:18081/large"),
-		row("fleet forward", "curl -fsS -o received http://127.0.0.1:18082/large"),
-		row("scp", "scp -F config large box:copy"),
-		row("fleet cp", "fleet cp --via-depot large box:copy"))
+	return turns(1,
+		f.stream("$ssh box cat text >received"),
+		f.stream("$ssh -C -o ControlPath=none box cat text >received"),
+		f.stream("fleet exec box -- cat text >received"),
+		f.stream("fleet exec -i box -- cksum <received"))
 }
 
 // relayCipher measures what encryption costs a small device. It turns off Go's use of AES instructions; sshd uses ChaCha20 anyway.
 func relayCipher(ctx context.Context, b *bench) error {
 	b.login = "GODEBUG=cpu.aes=off"
 	return onFarBox(ctx, b, func(f farBox) error {
-		return f.withDepot(ctx, func(*wan.Proxy) error {
-			f.link.SetProfile(wan.Profile{})
+		return f.withDepot(func() error {
+			if err := f.reconnectAt(lab.Distance{}); err != nil {
+				return err
+			}
 			err := f.script(`$ssh box 'head -c 128M /dev/urandom >large'
 fleet exec --via-depot box -- sh -c 'grep -q cpu.aes=off /proc/$(pgrep -f "` + relayProcess + `")/environ'`)
 			if err != nil {

@@ -21,23 +21,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// relays compares a relay with OpenSSH through a reverse tunnel. Both legs of each pass through a proxy that can delay them.
+// relays compares a relay with OpenSSH through a reverse tunnel. The machine's link can delay both.
 func relays(ctx context.Context, b *bench) (err error) {
-	var hosts [2]*lab.Host
-	for i, name := range []string{"box", "jump"} {
-		if hosts[i], err = b.lab.Host(ctx, lab.HostSpec{Name: name, Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}}); err != nil {
-			return err
-		}
+	box, err := b.farHost(ctx, lab.HostSpec{})
+	if err != nil {
+		return err
+	}
+	jump, err := b.lab.Host(ctx, lab.HostSpec{Name: "jump"})
+	if err != nil {
+		return err
 	}
 
-	box, at := hosts[0], b.lab.PlaneAddr()
-	var legs [2]*wan.Proxy
-	for i, route := range [][2]string{{at + ":8445", at + ":8444"}, {at + ":2222", hosts[1].Addr() + ":22"}} {
-		if legs[i], err = wan.Listen(ctx, route[0], route[1], wan.Profile{}); err != nil {
-			return err
-		}
-		defer legs[i].Close()
+	at := b.lab.PlaneAddr()
+	toJump, err := wan.Listen(ctx, at+":2222", jump.Addr()+":22", wan.Profile{}) // the machine reaches only this address
+	if err != nil {
+		return err
 	}
+	defer toJump.Close()
 
 	file, err := b.config(fmt.Sprintf(peerConfig, box.Addr(), at, b.dir), box.KnownHosts())
 	if err != nil {
@@ -70,16 +70,12 @@ func relays(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 
-	for _, delay := range []time.Duration{0, 25 * time.Millisecond} {
-		for _, leg := range legs {
-			leg.SetProfile(wan.Profile{Delay: delay})
-		}
-		if err := b.compareRelay(ctx, file, 4*delay); err != nil {
+	for _, delay := range []time.Duration{0, roundTrip} {
+		if err := errors.Join(b.setDistance(lab.Distance{RoundTrip: delay}), b.compareRelay(ctx, file, delay)); err != nil {
 			return err
 		}
 	}
 
-	legs[0].SetProfile(wan.Profile{})
 	return b.openPlaces(ctx, depotd.Process.Pid, pin)
 }
 
@@ -100,15 +96,17 @@ Host *
 
 const relaySetUp = `fleet install box -F %[1]s --name box --trust known_hosts
 fleet wait box --for ready
-fleet depot use https://%[2]s:8445 --pin %[3]s
+fleet depot use https://%[2]s:8444 --pin %[3]s
 fleet mux start
 ssh -F %[1]s -M -f -N peer >%[4]s/log 2>&1 || { cat %[4]s/log; exit 1; }
 head -c 1G /dev/urandom >%[4]s/large`
 
+func (b *bench) depotURL() string { return "https://" + b.lab.PlaneAddr() + ":8444" }
+
 // depot starts depotd.
 func (b *bench) depot() (depotd *exec.Cmd, pin string, err error) {
 	at := b.lab.PlaneAddr()
-	depotd = b.cmd("depotd", "serve", "--data", b.dir+"/depot", "--listen", at+":8444", "--url", "https://"+at+":8445", "--signers", b.lab.KeyPath()+".pub")
+	depotd = b.cmd("depotd", "serve", "--data", b.dir+"/depot", "--listen", at+":8444", "--url", b.depotURL(), "--signers", b.lab.KeyPath()+".pub")
 	out, err := depotd.StdoutPipe()
 	if err == nil {
 		err = depotd.Start()
@@ -187,7 +185,7 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 		return err
 	}
 
-	client := depot.NewClient("https://"+b.lab.PlaneAddr()+":8444", pin, depot.Route{})
+	client := depot.NewClient(b.depotURL(), pin, depot.Route{})
 	defer client.Close()
 
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }

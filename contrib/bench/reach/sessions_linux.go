@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/client/mint"
 	"fleet.example/fleet/core/protocol/wire"
@@ -41,27 +40,14 @@ func sessions(ctx context.Context, b *bench) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, sessionLimit)
 	defer cancel()
 
-	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
+	h, err := b.farHost(ctx, lab.HostSpec{})
 	if err != nil {
 		return err
 	}
 
-	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{Delay: 10 * time.Millisecond})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, far.Close()) }()
-
-	_, port, err := net.SplitHostPort(far.Addr())
-	if err != nil {
-		return err
-	}
-
-	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
 	// ObscureKeystrokeTiming is off, because ssh would otherwise delay keystrokes to hide their
 	// timing.
-	file, err := b.config(fmt.Sprintf("IgnoreUnknown ObscureKeystrokeTiming\nHost box\n  HostName %s\nHost far\n  HostName 127.0.0.1\n  Port %s\n"+
-		"Host *\n  User dana\n  HostKeyAlias box\n  ControlPath %s/cm-%%n\n  ObscureKeystrokeTiming no\n", h.Addr(), port, b.dir), "box "+key+"\n")
+	file, err := b.boxConfig(h, "  IgnoreUnknown ObscureKeystrokeTiming\n  ObscureKeystrokeTiming no\n")
 	if err != nil {
 		return err
 	}
@@ -82,18 +68,9 @@ func sessions(ctx context.Context, b *bench) (err error) {
 	if err := a.starts(ctx); err != nil {
 		return err
 	}
-	if err := b.do("fleet", "mux", "start"); err != nil {
+	defer b.disconnect()
+	if err := b.reconnectAt(lab.Distance{}); err != nil {
 		return err
-	}
-	defer b.do("fleet", "mux", "stop")
-
-	for _, to := range []string{"box", "far"} {
-		// Do not capture the output. The ssh master continues in the background and would keep
-		// the output pipes open, and Run would wait until they close.
-		if err := b.cmd("ssh", "-F", file, "-fNM", to).Run(); err != nil {
-			return fmt.Errorf("ssh -M %s: %w", to, err)
-		}
-		defer b.cmd("ssh", "-F", file, "-O", "exit", to).Run()
 	}
 
 	if err := b.streams(ctx, file); err != nil {
@@ -102,15 +79,11 @@ func sessions(ctx context.Context, b *bench) (err error) {
 	if err := quietAndBusy(ctx, func() error { return b.echoes(ctx, file, "box", 0, manyStrokes) }); err != nil {
 		return err
 	}
-	if err := b.do("fleet", "trust", "far", "-F", file, "--trust", "known_hosts"); err != nil {
+
+	if err := b.reconnectAt(lab.Distance{RoundTrip: 20 * time.Millisecond}); err != nil {
 		return err
 	}
-
-	if err := b.do("fleet", "host", "link", "box", "far", "-F", file); err != nil {
-		return err
-	}
-
-	return b.echoes(ctx, file, "far", 20*time.Millisecond, manyStrokes)
+	return b.echoes(ctx, file, "box", 20*time.Millisecond, manyStrokes)
 }
 
 // b.streams measures a large output over open connections.

@@ -2,15 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"os/exec"
 	"strings"
-	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
 const (
@@ -22,23 +18,12 @@ const (
 // warm compares commands over open connections: the shared connections of fleet, and the master
 // connections of ssh.
 func warm(ctx context.Context, b *bench) (err error) {
-	spec := lab.HostSpec{Name: "box", SSHDConfig: "MaxStartups 100\n"}
+	spec := lab.HostSpec{SSHDConfig: "MaxStartups 100\n"}
 	for i := range accounts {
 		spec.Accounts = append(spec.Accounts, lab.Account{Name: fmt.Sprintf("u%02d", i+1)})
 	}
 
-	h, err := b.lab.Host(ctx, spec)
-	if err != nil {
-		return err
-	}
-
-	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, far.Close()) }()
-
-	_, port, err := net.SplitHostPort(far.Addr())
+	h, err := b.farHost(ctx, spec)
 	if err != nil {
 		return err
 	}
@@ -49,10 +34,8 @@ func warm(ctx context.Context, b *bench) (err error) {
 		fmt.Fprintf(&hosts, "%s name=%s label.env=lab\n", a.Name, a.Name)
 	}
 
-	fmt.Fprintf(&config, "Host far\n  User u01\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n", port)
 	config.WriteString("Host *\n  ControlPath " + b.dir + "/cm-%n\n")
-	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
-	file, err := b.config(config.String(), h.KnownHosts()+"\nbox "+key+"\n")
+	file, err := b.config(config.String(), h.KnownHosts()+"\n")
 	if err != nil {
 		return err
 	}
@@ -82,8 +65,7 @@ func warm(ctx context.Context, b *bench) (err error) {
 		}
 	}
 
-	masters := append([]string{"far"}, names(spec.Accounts)...)
-	for _, name := range masters {
+	for _, name := range names(spec.Accounts) {
 		// Do not capture the output. The ssh master continues in the background and would keep
 		// the output pipes open, and Run would wait until they close.
 		c := b.cmd("ssh", "-F", file, "-fNM", name)
@@ -136,25 +118,19 @@ func warm(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 
-	if err := b.do("fleet", "trust", "far", "-F", file, "--trust", "known_hosts"); err != nil {
+	if err := b.setDistance(lab.Distance{RoundTrip: roundTrip}); err != nil {
 		return err
 	}
-	if err := b.do("fleet", "host", "link", "u01", "far", "-F", file); err != nil {
-		return err
-	}
-	if err := b.do("fleet", "exec", "u01", "--", "true"); err != nil {
-		return err
-	}
-
-	far.SetProfile(wan.Profile{Delay: 50 * time.Millisecond})
 	if err := turns(41,
-		b.line("ssh true over a master, round trip of 100 ms", "ssh", "-F", file, "far", "true"),
+		b.line("ssh true over a master, round trip of 100 ms", "ssh", "-F", file, "u01", "true"),
 		b.line("fleet exec true, round trip of 100 ms", "fleet", "exec", "u01", "--", "true")); err != nil {
 		return err
 	}
 
-	far.SetProfile(wan.Profile{})
-	return turnsApart(5, func() error { far.Forget(); return nil },
+	if err := b.setDistance(lab.Distance{}); err != nil {
+		return err
+	}
+	return turnsApart(5, func() error { return b.lab.FlushConntrack(ctx) },
 		b.line("fleet exec true after the network forgot the connection", "fleet", "exec", "u01", "--", "true"))
 }
 

@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"syscall"
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -27,24 +25,12 @@ const (
 // watches measures the time until a change on a host is reported on this machine, for single
 // changes and for many changes at once.
 func watches(ctx context.Context, b *bench) (err error) {
-	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana"}}})
+	h, err := b.farHost(ctx, lab.HostSpec{})
 	if err != nil {
 		return err
 	}
 
-	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, far.Close()) }()
-
-	_, port, err := net.SplitHostPort(far.Addr())
-	if err != nil {
-		return err
-	}
-
-	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
-	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n", port), "box "+key+"\n")
+	file, err := b.boxConfig(h, "")
 	if err != nil {
 		return err
 	}
@@ -57,7 +43,9 @@ func watches(ctx context.Context, b *bench) (err error) {
 	}
 
 	for _, rtt := range []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond} {
-		far.SetProfile(wan.Profile{Delay: rtt / 2})
+		if err := b.setDistance(lab.Distance{RoundTrip: rtt}); err != nil {
+			return err
+		}
 		dir := fmt.Sprintf("watched%d", rtt.Milliseconds())
 		if err := b.do("fleet", "exec", "box", "--", "mkdir", "-p", dir+"/a/b/c", dir+"/burst"); err != nil {
 			return err

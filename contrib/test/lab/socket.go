@@ -33,7 +33,11 @@ func (h *Host) DialLoopback(ctx context.Context, port int) (c net.Conn, _ error)
 
 // inNetwork calls open in the host's network namespace. A socket stays in the namespace in which it was created.
 func (h *Host) inNetwork(open func() error) error {
-	hosts, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", h.PID()))
+	return inNamespace(fmt.Sprintf("/proc/%d/ns/net", h.PID()), open)
+}
+
+func inNamespace(path string, open func() error) error {
+	hosts, err := os.Open(path)
 	if err != nil {
 		return err
 	}
