@@ -74,8 +74,6 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 		return refused
 	case errors.Is(err, errLongRow):
 		return tooLargeError("a row of the plane's list", maxRowBytes)
-	case errors.Is(err, io.EOF):
-		return c.undecodableResponseError(ctx, resp, io.ErrUnexpectedEOF)
 	case err != nil:
 		return c.undecodableResponseError(ctx, resp, err)
 	}
@@ -103,6 +101,9 @@ func (r *rowReader) Read(p []byte) (int, error) {
 	}
 	n, err := r.body.Read(p[:min(int64(len(p)), r.rowEnd-r.position)])
 	r.position += int64(n)
+	if err == io.EOF { // the decoder reads only what it still needs, and would take an early end between rows for bad syntax
+		err = io.ErrUnexpectedEOF
+	}
 	return n, err
 }
 

@@ -85,6 +85,18 @@ func TestAuditLogMustMakeProgress(t *testing.T) {
 	}
 }
 
+func TestListThatEndsEarlyIsCutOff(t *testing.T) {
+	body := fmt.Sprintf(`{"schema":%q,"machines":[{"id":%[2]q}, {"id":%[2]q}],"later":true}`, wire.SchemaMachines, oneID)
+	c := client(t, nil)
+	for size := range len(body) + 1 {
+		resp := &http.Response{Body: io.NopCloser(strings.NewReader(body[:size]))}
+		err := readRows(t.Context(), c, resp, "machines", new(wire.Machines), func(wire.Machine, int) error { return nil })
+		if isWhole := size == len(body); isWhole != (err == nil) || (err != nil && !strings.Contains(err.Error(), "cut off")) {
+			t.Errorf("%s: got %v", body[:size], err)
+		}
+	}
+}
+
 func TestLongRowsAreRefused(t *testing.T) {
 	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
