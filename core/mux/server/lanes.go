@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"net"
 	"time"
 
@@ -41,14 +42,15 @@ func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, re
 		a.server.openLanes.Add(-1)
 	}
 
+	g, err := a.connectToAgentd(ctx, w)
+	if w.primary != nil && !errors.Is(err, context.Canceled) && (err != nil || g.conn.WasAttended()) { // such as by sudo
+		w.primary.forbidsLaneConns.Store(true)
+	}
+
 	// The stream's own connection has verified the machine (R5), and only that machine knows the lane's ticket.
 	var stream net.Conn
-	g, err := a.connectToAgentd(ctx, w)
 	if err == nil {
 		stream, err = g.dialer.Dial(ctx)
-	}
-	if w.primary != nil && ctx.Err() == nil && (err != nil || g.conn.WasAttended()) { // such as by sudo
-		w.primary.forbidsLaneConns.Store(true)
 	}
 	if err != nil {
 		release()

@@ -103,6 +103,26 @@ func TestFurtherLoginsSurpriseNobody(t *testing.T) { // R32
 	}
 }
 
+func TestFurtherLoginOutlivesItsStream(t *testing.T) { // R32
+	client, command := net.Pipe()
+	streamEnded := make(chan struct{})
+	s := newLaneServer(t, distantLogin(t), new(sshconfig.Chain), func() (*ssh.Conn, error) {
+		command.Close()
+		<-streamEnded
+		return distantLogin(t), nil
+	})
+
+	h := mux.Hello{Op: mux.OpLane, RouteKey: "box", LaneConn: 1}
+	if _, _, err := (&requester{server: s.Server, hello: h, conn: client}).openLane(t.Context()); err == nil {
+		t.Error("a command that has gone got a lane")
+	}
+	close(streamEnded)
+
+	if _, err := s.lane(t, 1); err != nil || s.logins.Load() != 1 {
+		t.Errorf("the next stream: got %v after %d logins, want to use the first", err, s.logins.Load())
+	}
+}
+
 func TestMuxLimitsLanes(t *testing.T) {
 	conn := connToAgent(t, "m_1", func(c net.Conn) net.Conn { return c })
 	s := newLaneServer(t, conn, new(sshconfig.Chain), nil)
