@@ -55,3 +55,15 @@ func TestLoginThatMayHaveAskedCountsAsAttended(t *testing.T) { // R32
 		})
 	}
 }
+
+func TestSlowLoginCountsAsAttended(t *testing.T) { // R32
+	for took, want := range map[time.Duration]bool{time.Second: false, 3 * time.Second: false, 4 * time.Second: true} {
+		synctest.Test(t, func(t *testing.T) {
+			conn := &Conn{rtt: 100 * time.Millisecond}
+			conn.MarkAttendedIfSlow(time.Now().Add(-took), loginRoundTrips)
+			if got := conn.WasAttended(); got != want {
+				t.Errorf("after %v: got %t, want %t", took, got, want)
+			}
+		})
+	}
+}

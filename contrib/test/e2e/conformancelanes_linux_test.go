@@ -106,14 +106,19 @@ func (s *stage) awaitFurtherConns() {
 	})
 }
 
-// forwardWithLanes opens a forwarded connection, and uploads through it until await() returns.
+// forwardWithLanes opens a forwarded connection, and sends through it until await() returns.
 func (s *stage) forwardWithLanes(line string, await func()) forwarded {
 	f, data := s.forward(line), newBulk()
+	from, to := f.client, f.target
+	if strings.Contains(s.route.name, "dropbear") { // its tiny window keeps an upload too slow for lanes
+		from, to = to, from
+	}
+
 	mark := []byte("the end of the bulk data")
-	go io.Copy(f.client, io.MultiReader(data, bytes.NewReader(mark))) // this goroutine ends with the connection's deadline
+	go io.Copy(from, io.MultiReader(data, bytes.NewReader(mark))) // this goroutine ends with the connection's deadline
 
 	received := make(chan error, 1)
-	go func() { received <- readUntil(f.target, mark) }()
+	go func() { received <- readUntil(to, mark) }()
 
 	await()
 	data.stop()

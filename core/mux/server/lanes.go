@@ -12,8 +12,8 @@ import (
 
 // A fast stream asks for lanes (package stripe), on its own SSH connection or on further ones.
 //
-// Invariant (R32): a further SSH login follows only an unattended one, and none follows a failed or attended further login.
-// Nothing but lanes uses or waits for a further connection.
+// Invariant (R32): a further SSH login follows only an unattended one, and none comes within loginPause of a failed or attended
+// further login. Nothing but lanes uses or waits for a further connection.
 
 const (
 	// maxLanes limits the lanes of all streams. Each can hold a window of 2 MiB.
@@ -22,8 +22,10 @@ const (
 	maxLaneConns = 4
 	// minRoundTripForConns is the round trip from which one TCP connection carries less than the processors can.
 	minRoundTripForConns = 30 * time.Millisecond
-	// laneConnIdleTimeout is how long an unused further connection stays open.
-	laneConnIdleTimeout = time.Minute
+	// laneConnIdleTimeout is how long an unused further connection stays open. The server may still be delivering its last bytes.
+	laneConnIdleTimeout = 10 * time.Minute
+	// loginPause outlasts the windows in which sshd and fail2ban count failures.
+	loginPause = time.Hour
 )
 
 var errNoLane = fault.New(fault.Refused, "mux", "no lane is available")
@@ -43,8 +45,10 @@ func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, re
 	}
 
 	g, err := a.connectToAgentd(ctx, w)
-	if w.primary != nil && !errors.Is(err, context.Canceled) && (err != nil || g.conn.WasAttended()) { // such as by sudo
-		w.primary.forbidsLaneConns.Store(true)
+	if err != nil { // sudo can fail or ask too
+		a.server.noteFurtherLogin(w, nil, err)
+	} else {
+		a.server.noteFurtherLogin(w, g.conn, nil)
 	}
 
 	// The stream's own connection has verified the machine (R5), and only that machine knows the lane's ticket.
@@ -62,10 +66,8 @@ func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, re
 
 // acquireLaneConn returns the connection for a lane, and counts the lane, if the lane is allowed and would help.
 func (s *Server) acquireLaneConn(a *requester) (*sharedConn, error) {
-	own := a.hello
-	own.LaneConn = 0
 	s.mu.Lock()
-	primary := s.conns[connKey(own)]
+	primary := s.conns[primaryKey(a.hello)]
 	s.mu.Unlock()
 	if primary == nil {
 		return nil, errNoLane
@@ -80,7 +82,7 @@ func (s *Server) acquireLaneConn(a *requester) (*sharedConn, error) {
 		return nil, errNoLane
 	case n == 0 && (conn.UsesSudo() || (route != nil && len(route.Jumps) > 0)): // its channels share the window of an outer one
 		return nil, errNoLane
-	case n > 0 && !primary.mayLogInAgain(conn):
+	case n > 0 && (conn.WasAttended() || conn.RoundTrip() < minRoundTripForConns || s.pausesFurtherLogins(primary.routeKey)):
 		return nil, errNoLane
 	}
 
@@ -88,7 +90,7 @@ func (s *Server) acquireLaneConn(a *requester) (*sharedConn, error) {
 		s.openLanes.Add(-1)
 		return nil, errNoLane
 	}
-	w, err := s.acquireConnBeside(primary, a.hello)
+	w, err := s.acquireConn(a.hello)
 	if err != nil {
 		s.openLanes.Add(-1)
 		return nil, err
@@ -102,6 +104,16 @@ func (s *Server) acquireLaneConn(a *requester) (*sharedConn, error) {
 	return w, nil
 }
 
-func (w *sharedConn) mayLogInAgain(conn *ssh.Conn) bool {
-	return !w.forbidsLaneConns.Load() && !conn.WasAttended() && conn.RoundTrip() >= minRoundTripForConns
+func (w *sharedConn) isForLanes() bool { return w.primaryKey != "" }
+
+// noteFurtherLogin records the outcome of a login, if it was a further one.
+func (s *Server) noteFurtherLogin(w *sharedConn, conn *ssh.Conn, err error) {
+	if w.isForLanes() && !errors.Is(err, context.Canceled) && (err != nil || conn.WasAttended()) {
+		s.furtherLoginFailedAt.Store(w.primaryKey, time.Now())
+	}
+}
+
+func (s *Server) pausesFurtherLogins(primaryKey string) bool {
+	at, hasFailed := s.furtherLoginFailedAt.Load(primaryKey)
+	return hasFailed && time.Since(at.(time.Time)) < loginPause
 }

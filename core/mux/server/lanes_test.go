@@ -147,7 +147,7 @@ func TestMuxLimitsLanes(t *testing.T) {
 func TestIdleFurtherConnectionIsClosed(t *testing.T) { // R32
 	s := New(Config{}) // a private mux keeps its other connections
 	primary, _ := s.acquireConn(mux.Hello{RouteKey: "box"})
-	further, _ := s.acquireConnBeside(primary, mux.Hello{RouteKey: "box", LaneConn: 1})
+	further, _ := s.acquireConn(mux.Hello{RouteKey: "box", LaneConn: 1})
 	for _, w := range []*sharedConn{primary, further} {
 		w.release()
 		w.usedAt = time.Now().Add(-laneConnIdleTimeout - time.Second)

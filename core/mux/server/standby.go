@@ -63,7 +63,7 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.liveConn() == silent && w.dialing == nil && (w.primary == nil || !w.primary.forbidsLaneConns.Load()) {
+	if w.liveConn() == silent && w.dialing == nil && !s.pausesFurtherLogins(w.primaryKey) {
 		t := s.startDial(w, a)
 		t.waiters++
 		w.mu.Unlock()
