@@ -98,11 +98,16 @@ func (c *Conn) mainBridge(ctx context.Context, dirs agentpath.Dirs) (*bridge, er
 	defer cancel()
 	defer c.closeIfCancelHangs(ctx)()
 
-	sh, _, err := c.takeOrOpenShell(ctx)
+	sh, reused, err := c.takeOrOpenShell(ctx)
 	if err != nil {
 		return nil, err
 	}
 	b, err := c.startBridge(ctx, sh, dirs, wire.BridgeMain)
+	if reused && err != nil && !errors.Is(err, errNoBridge) { // the shell may have ended while it was idle
+		if sh, err = c.openShell(ctx); err == nil {
+			b, err = c.startBridge(ctx, sh, dirs, wire.BridgeMain)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -230,6 +230,11 @@ func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error)
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 # The data directory may be a mount point itself. Its contents are the agent's all the same.
 [ -L "$1" ] || remove_tree "$1"/* "$1"/.[!.]* 2>/dev/null
+# NFS keeps the program of a running bridge, which exits a few seconds after the link "current" has gone.
+for i in 1 2 3 4 5 6 7 8 9 10; do
+  [ -n "$(find "$1/versions" -name '.nfs*' 2>/dev/null)" ] || break
+  sleep 1
+done
 remove_tree "$1" "$2" "$3" || exit 1
 p=$(dirname "$1")
 ! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")

@@ -12,15 +12,20 @@ import (
 
 // The invariant: the way back to a version does not depend on the plugin of the version that is left (R4). Over SSH, that is
 // the workstation's plugin, so the machine restarts the service with its own copy. Root must not run a copy that another account
-// can replace. Such a machine gets the workstation's plugin, and whatever else still works if that one fails.
+// can replace. Such a machine, and one whose own copy fails, gets the workstation's
+// plugin, and whatever else still works if that one fails.
 
 // restartAsEarlierVersion restarts the service after "current" was pointed back at a version. "other" is the version that is left.
 func (inst *Installation) restartAsEarlierVersion(ctx context.Context, version, other string) error {
 	if _, isLocal := inst.Conn.(localConnection); !isLocal && inst.ServiceRecord != nil && !inst.isNonRootSystemScope() {
 		for _, program := range []string{version, other} { // the first may be too old for this action
 			outcome, err := inst.runServiceStep(ctx, program, "--plugin-of", version, "restart")
-			if outcome.Applied || outcome.Error != "" {
+			if outcome.Applied {
 				return err
+			}
+			if outcome.Error != "" { // the update may have been meant to replace that plugin
+				inst.deps.warn("cannot restart the agent with the machine's plugin: %s", outcome.Error)
+				break
 			}
 		}
 	}
