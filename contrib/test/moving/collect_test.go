@@ -103,7 +103,8 @@ func TestCollectingSurvivesFaults(t *testing.T) { // R62
 	state := w.root + "/copy/.fleet/state.json"
 	anHourAgo := `"progress_at":"` + time.Now().Add(-time.Hour).Format(time.RFC3339) + `"`
 	writeText(t, state, regexp.MustCompile(`"progress_at":"[^"]*"`).ReplaceAllString(readFile(t, state), anHourAgo))
-	w.collects("", 3, "has made no progress for")
+	_, hint, _ := strings.Cut(w.collects("", 3, "has made no progress for"), "; see fleet ")
+	w.must("fleet", strings.Fields(hint)...)
 	w.wantCopy("moor/data/lost", "lost\n")
 	w.collects("", 0, "")
 
@@ -152,7 +153,7 @@ func TestOlderProgramsAreNamedForOnlyNew(t *testing.T) {
 		name, planed, agentDir, words string
 		exit                          int
 	}{
-		{"agent", "planed", old.AgentDir, "the agent of box is too old", 125},
+		{"agent", "planed", old.AgentDir, "the agent of box is too old", 3},
 		{"plane", old.Planed(), bin, "the plane is too old for --only-new", 9},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
