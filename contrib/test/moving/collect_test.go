@@ -103,7 +103,7 @@ func TestCollectingSurvivesFaults(t *testing.T) { // R62
 	state := w.root + "/copy/.fleet/state.json"
 	anHourAgo := `"progress_at":"` + time.Now().Add(-time.Hour).Format(time.RFC3339) + `"`
 	writeText(t, state, regexp.MustCompile(`"progress_at":"[^"]*"`).ReplaceAllString(readFile(t, state), anHourAgo))
-	_, hint, _ := strings.Cut(w.collects("", 3, "has made no progress for"), "; see fleet ")
+	_, hint, _ := strings.Cut(w.collects("", 3, "has made no progress for"), "to see why: fleet ")
 	w.must("fleet", strings.Fields(hint)...)
 	w.wantCopy("moor/data/lost", "lost\n")
 	w.collects("", 0, "")
@@ -120,6 +120,13 @@ func TestCollectingSurvivesFaults(t *testing.T) { // R62
 	t.Log("former copies are reported when they outgrow the data, but not on every run")
 	w.collects("rm copy/heath/data/brief copy/heath/data/stuck data/log; echo short >data/log", 0, w.root+"/copy/.fleet/replaced")
 	w.collects("echo other >data/log", 0, "")
+
+	t.Log("a device's text cannot control the terminal")
+	long := strings.Repeat("d/", 98)
+	if said := w.collects("mkdir -p data/"+long+"d; touch 'data/"+long+"d/\x1b[2J'", 3, "levels deep"); strings.Contains(said, "\x1b") {
+		t.Errorf("got %q", said)
+	}
+	w.collects("rm -r data/d", 0, "")
 
 	t.Log("no hint suggests a retry")
 	said := w.collects("mv data away", 3, "no such file")
