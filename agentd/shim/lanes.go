@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"time"
 
+	"fleet.example/fleet/core/protocol/packed"
 	"fleet.example/fleet/core/protocol/stripe"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
@@ -13,7 +14,7 @@ const heldBytesPerLane = 3 << 20
 
 // offerBulkFeatures lets a distant client compress and add lanes. A terminal gets neither: the sizes of its compressed frames
 // would say too much about what is typed.
-func (c *conn) offerBulkFeatures(r *frame.Reader, answer *frame.AttachedAnswer) (packer *frame.Packer) {
+func (c *conn) offerBulkFeatures(r *frame.Reader, answer *frame.AttachedAnswer) (packer *packed.Writer) {
 	stream, isHandedOver := c.nc.(*stripe.Conn)
 	if !isHandedOver || answer.HasPTY || c.attachRequest.RoundTripMs <= 0 {
 		return nil
@@ -24,8 +25,8 @@ func (c *conn) offerBulkFeatures(r *frame.Reader, answer *frame.AttachedAnswer) 
 	c.session.stripedStreams.Add(answer.LanesID, stream)
 
 	answer.Packs = true
-	r.AcceptPacked()
-	return frame.NewPacker()
+	packed.Accept(r)
+	return packed.NewWriter()
 }
 
 // resizeHeldOutput lets the output in memory follow the speed of a client with lanes, which it would otherwise limit.
