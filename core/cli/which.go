@@ -7,7 +7,6 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-// whichTopic is the short form of docs/guides/which.md.
 var whichTopic = command.Topic{Name: "which", Summary: "which command to use for a task", InShortHelp: true, Text: `
 To add a machine:
   fleet install       over SSH
@@ -41,7 +40,11 @@ To reach a machine without SSH from a script:
 
 To remove a machine:
   fleet uninstall     removes the agent, and the record at the plane
-  fleet delete        removes only the record, if the machine is lost or dead`}
+  fleet delete        removes only the record, if the machine is lost or dead
+
+If you know ssh, kubectl or docker, these names work too, unless a program such as fleet-ssh is on
+your PATH: fleet ssh, list, status, describe, port-forward and user. So do logs --tail, ls
+--show-labels and, in commands without SSH options, -o json.`}
 
 // similarCommandNotes has one line for each command that is easy to mistake for another.
 var similarCommandNotes = map[string]string{

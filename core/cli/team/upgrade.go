@@ -22,7 +22,7 @@ confirmation. It then rewrites the directory, and uploads it if the team has a b
 Teams that keep using git also need the upgrade, for releases and for limits such as --on.
 
 Pull first, and push immediately afterwards. From then on, colleagues and CI jobs need this
-version of fleet; older versions report that they are too old. Machines do not need an update.
+version of fleet. Machines do not need an update.
 
 fleet then runs fleet team sync on all machines and exits with its exit code.`,
 		Flags: command.JSONFlags(true).With(
