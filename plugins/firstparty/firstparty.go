@@ -1,5 +1,12 @@
 // Package firstparty lists fleet's own plugins. Like a vendor's plugin, each of them uses only the SDK. The
 // program fleet-plugins serves them.
+//
+// # Adding a plugin
+//
+//  1. `plugins/service/NAME/` or `plugins/probe/NAME/`, from a copy of `plain` or `host`.
+//  2. A test that runs `conformance.Service` or `conformance.Probe`.
+//  3. `Plugins` in `plugins/firstparty/firstparty.go`. The build then creates its link and locks it.
+//  4. For a service manager, `make artifacts` and `fleet plugin test service-NAME --host HOST`.
 package firstparty
 
 import (

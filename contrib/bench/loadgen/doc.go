@@ -40,4 +40,10 @@
 //   - 100,000 machines need 4 to 6 GB of memory in loadgen.
 //   - An interval below 10 seconds needs a test floor. With a test floor, machines do not spread their check-ins after
 //     a start.
+//
+// # Examples
+//
+//	make load                                              # all scenarios with 10,000 machines, in about half an hour
+//	make load LOAD="-replicas 3 reboot rotation"           # three replicas on PostgreSQL
+//	make load LOAD="-machines 100000 -rate 334 restart"    # the plane chooses an interval of five minutes
 package main

@@ -5,6 +5,19 @@
 // one file never saves another.
 //
 // The kernel reports the flushes, so those of libraries, child processes and shell scripts count too.
+//
+// # Use
+//
+// Killing a process cannot reveal a missing flush, because the kernel still has the data. When code must survive a
+// power cut, add a fast test to its package's `powercut_test.go`:
+//
+//	flushtest.Run(t, func(disk *flushtest.Disk) {
+//		path := filepath.Join(disk.Watch(t.TempDir()), "state")
+//		save(path)
+//		disk.Require(path) // fails unless the content and the directory entry were flushed
+//	})
+//
+// Then remove the flush, and check that the test fails. These tests need Linux 5.7 or later, but not root.
 package flushtest
 
 import (

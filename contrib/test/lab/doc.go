@@ -27,6 +27,26 @@
 // in that directory. Running it twice or late therefore cannot harm a later lab with the same
 // number.
 //
+// # Use
+//
+// To start a lab manually:
+//
+//	go build -o bin/lab ./contrib/test/lab/cmd/lab
+//	bin/lab check                          # prints what is missing, if anything
+//	bin/lab up --detach --account dana     # prints the addresses, the host keys and the private key
+//	bin/lab exec h1 -- uname -a
+//	bin/lab down
+//
+// In tests:
+//
+//   - Hosts can reach only the lab's plane address, so start planed there.
+//   - Host.NewLink delays a host's IP packets. Measure throughput with it, because a TCP proxy hides slow start and
+//     socket buffers.
+//   - For a minimal Debian 13 host, build its image with contrib/setup.sh test, and use HostSpec.Debian13 or lab up
+//     --debian13.
+//   - Host.PowerCut discards unflushed data only if the host has a Layout, which requires NeedPowerCuts. Test with
+//     e2e's onEachLayout, because a single file system hides missing flushes.
+//
 // The package does not know fleet's programs or protocols. It needs Linux and root.
 // Available says what is missing, and Need skips or fails a test for that reason.
 package lab

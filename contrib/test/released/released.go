@@ -1,7 +1,18 @@
 // Package released builds the programs of the released versions. Tests use them to show that the current programs open
 // every release's data, can update every release's agent, and work beside the latest release.
 //
-// A new release is one more line in All.
+// # Use
+//
+// CI builds the two oldest releases and the latest in `~/.cache/fleet-tests`, and runs them alongside the current
+// programs. It also checks compatibility with fixtures that each release wrote.
+//
+// Tests that mix versions of `fleet`, `planed` or `depotd` use `released.Latest`. Older releases supply stored data,
+// session hosts and agents, which `TestNoUpgradeNeedsSiteVisit` updates.
+//
+// To add a release, add it to `released.All`, delete the previous file in `contrib/test/released/testdata`, and write
+// the new fixtures:
+//
+//	go test -tags integration ./contrib/test/released ./contrib/test/moving -run 'CommandsAndFlags|FixturesOfReleases/COMMIT' -update
 package released
 
 import (

@@ -2,6 +2,24 @@
 //
 // A plain go test runs the fast suite, and the build tag "integration" adds the rest. A file that contains only slow
 // tests carries the tag itself. A slow test in any other file calls Slow.
+//
+// # Random tests
+//
+// A random test prints its seed. make sets RAPID_SEED=1, so a commit always gets the same cases, while a plain go
+// test picks a new seed each time. After a change to one of these subjects, run more cases:
+//
+//	# orders, with a hostile plane
+//	go test ./agentd/order -run 'OneState|Hostile|Stuck' -schedules 100000 -timeout 0
+//	# copies
+//	go test ./core/cli/file -run DeliversWhole -seeds 10000 -timeout 0
+//	# release rules
+//	go test ./core/workstation/release/planner -run Random -histories 20000
+//	# notifications
+//	go test ./planed/notify -run LastMessage -histories 2000
+//	# teams, releases and hints
+//	go test -tags integration ./contrib/test/year -run TestYear -seeds 1-200 -timeout 0
+//	# credentials and rotations
+//	FLEET_MODEL_SCHEDULES=20000 go test -tags integration ./contrib/test/model/... -timeout 0
 package tier
 
 import (

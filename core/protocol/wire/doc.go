@@ -17,6 +17,32 @@
 //   - A Message, Detail, Hint, Remedy or Error text is for users. Programs
 //     compare codes only.
 //
+// # Words in the code
+//
+// The code uses the terms of docs/reference/glossary.md, and these, which a route, command or format fixes:
+//
+//   - address: in stored data, a machine's encryption key and audience.
+//   - basis: the facts, such as labels, that a release's order was signed for.
+//   - carrier: on a workstation, what distributes the team's directory: the depot or git. On a machine, the process
+//     that runs an order's steps (`agentd/orderrun`).
+//   - check: a check-in, in `/v1/check` and its documents. Elsewhere it is a health check, or validation.
+//   - material: the shared settings: gate token, URL and roots.
+//   - pass: the secret that lets a member read from the depot.
+//   - person: a user.
+//   - place: where the two ends of a relayed connection meet at the depot.
+//   - recall: the plane asks a machine about an order whose outcome the plane has lost.
+//   - receipt: the plane's proof of how far its audit log had come, which reveals a rollback. `LogReceipt` and
+//     `StopReceipt` are plain acknowledgments.
+//   - revision: one signed change to a release, such as a publication, promotion or rollback.
+//   - room: in the depot's route and signature namespace, a reservation of space for one batch.
+//   - sealed: encrypted.
+//   - shelf: the part of the depot that holds a team's releases and records.
+//   - slot: the depot's objects for one order's output or one upload.
+//   - ticket: what the submitter and the machine remember of an order, so that its result can be proved.
+//   - told: in stored data, what a machine last reported.
+//   - vouch: a key vouches for a change if its signature counts as its owner's consent.
+//   - witness: a machine or workstation whose state shows what a restored server has lost.
+//
 // The package imports only the standard library, and avoids the packages that open sockets to keep the helper
 // binaries small.
 package wire
