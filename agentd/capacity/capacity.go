@@ -6,6 +6,17 @@
 // The plane skips its database write when a check-in's body is unchanged, so an idle machine should keep reporting
 // the same values. Rounding alone is not enough, because a value near a rounding boundary would flip back and
 // forth. A reported value therefore changes only when the measurement is well past the boundary.
+//
+// # Values
+//
+// The values describe the whole host, ignoring container limits. Sizes change in steps of 3 to 6 percent, or at least
+// 16 MiB.
+//
+//   - load is the load average over five minutes, in steps of 0.5. fleet ls --sort load divides it by the number of
+//     processors.
+//   - memory_free_bytes is the memory that new processes can use.
+//   - disk_free_bytes is the free space for the agent's directory.
+//   - sessions and orders count running work.
 package capacity
 
 import (

@@ -18,6 +18,11 @@
 // was never used, the next approval may replace it (R6, R23). Once the credential is written, the next run
 // needs no approval. It only registers the service and waits for the first check-in.
 //
+// # Without a bundle
+//
+// To enroll without a bundle, unpack an artifact, put its `.json` and `.json.sig` beside `agentd` as `manifest.json`
+// and `manifest.json.sig`, and run `agentd enroll`.
+//
 // The package knows nothing about terminals, command lines and service registration. It talks to the user
 // only through the callbacks in Request.
 package enroll

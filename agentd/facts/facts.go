@@ -4,6 +4,13 @@
 // A check-in uses the cached facts, so a hung disk never delays it (R17). While nothing changes on the machine, the
 // facts stay the same, because the plane writes its database whenever a check-in's body differs from the last one. The
 // boot time could break that: it is computed from two clocks, and so it jitters.
+//
+// # Details
+//
+//   - `session_notices`: with `report_sessions=yes`, a total that increases each time a named session starts waiting
+//     or finishes unread. Killed sessions do not count.
+//   - The files are read in name order, skipping hidden files and backups. They cannot override a built-in fact. A
+//     link to a share that does not respond keeps its last values until the agent restarts.
 package facts
 
 import (

@@ -15,6 +15,12 @@
 //
 // If a Tree is an *os.Root, no path, symlink or race leads out of it. The package knows nothing
 // about HTTP and tokens.
+//
+// # Rare cases
+//
+// `fleet file cat` resumes after a lost connection, unless the file has changed or grown. It gives up after five
+// attempts without progress, so it can fail while the agent restarts. Files in `/proc` and `/sys` are limited to 32
+// MiB.
 package files
 
 import (

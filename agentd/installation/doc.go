@@ -82,4 +82,23 @@
 // If the OS machine ID changes, all commands find the installation by the host name. If that changes too, and the home is
 // local and has one installation, the service still starts the agent. `fleet install` then finds the installation while
 // the agent runs, or through the user's link.
+//
+// # Rare cases
+//
+// `mount -o remount,ro` fails while the agent has files open for writing: during a session, and without systemd,
+// while it writes `log/service.log`.
+//
+// A reset that the agent cannot see, such as a virtual machine that discards its disk changes, can take two reboots
+// to raise disk_forgets.
+//
+// An administrator who saves and restores a tmpfs across reboots can mount it with `mount -t tmpfs fleet-lasting
+// /var/lib/fleet-agent`. The agent treats a mount with that name as persistent.
+//
+// # Commands with disk_forgets
+//
+//   - fleet run: The order runs once. If the machine reboots before reporting the result, the order is interrupted
+//     (forgotten), and --undo does not run. --reboot is refused.
+//   - fleet rotate, update, rollback, signers add and proxy set: The machine does not make the change.
+//   - fleet signers rm and team sync: They apply the change but fail, because the next reboot restores removed keys.
+//   - fleet stop, drain and uninstall: They work until the next boot.
 package installation

@@ -53,5 +53,25 @@
 //   - Mounts or other accounts' files that an order leaves behind raise files_left. Uninstalling by order then fails until
 //     root runs agentd clean.
 //
+// # A dead share
+//
+// If a network share with the order's directory stops responding before the command starts, --timeout ends the wait,
+// and the command is not run. If the workspace is on the share, the order is refused with workspace_failed.
+//
+// A verification or an undo waits for the share, even beyond --within. The first request to stop ends a verification,
+// and only a second ends an undo. In an order with a verification or an undo, the script still gets its full time
+// limit after a wait.
+//
+// # Rare cases
+//
+//   - If the command fills the disk, the undo still runs, but --reboot fails.
+//   - If the command schedules a reboot, verification runs after the reboot.
+//   - If the machine sleeps during verification, --within and the soak restart, as they do after a reboot.
+//   - If the order hangs, an interactive fleet shell still works, even though --reboot and --alone block other
+//     sessions.
+//   - The first fleet order cancel --running or fleet kill starts the undo, and a second aborts it.
+//   - A script's #! line can have one argument and 255 bytes.
+//   - The carrier waits 20 minutes for a reboot to begin.
+//
 // The package must know neither how the plane is reached nor how sessions are created.
 package orderrun

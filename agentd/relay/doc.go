@@ -15,5 +15,12 @@
 //
 // The gateway is the same SSH server on standard input and output, for a user who has passed sudo. See gateway.go.
 //
+// # Limits
+//
+// A machine without AES instructions, such as a Raspberry Pi 4, encrypts relayed connections and sudo links with
+// ChaCha20. A `fleet` that runs with `GODEBUG=fips140=on` cannot connect to it that way.
+//
+// A relayed connection can carry 64 SSH connections.
+//
 // The package must not know the plane, or what travels on a stream.
 package relay

@@ -9,6 +9,29 @@
 // Any other error means "cannot tell". agentd reuses or deletes a session's files only if the session host
 // is gone. A PID alone proves nothing, because PIDs are reused.
 //
+// # Limits and rare cases
+//
+// A machine keeps at most 100 finished sessions of each kind, such as read, unread or `rsh`. So that a burst of
+// commands does not lose its results, it keeps up to 1,000 for their first five minutes. If space runs out, unread
+// sessions are deleted last.
+//
+// If the program or `--dir` is on a slow share or a busy disk, `exec --detach` waits up to a minute for the start. It
+// then fails and names the session, which can still start later.
+//
+// # On a broken disk
+//
+//   - If the agent's directory is full or unwritable, the agent keeps the records of sessions, stops and drains in
+//     memory. If the disk is frozen, or does not respond for two seconds, this applies to sessions without --name or
+//     --detach.
+//   - A command that freezes the disk can block on its next line, unless its output goes to a pipe or file.
+//   - A client that is following a command when the disk fails still gets all output.
+//   - A stop or drain is saved within 30 seconds after the disk is repaired.
+//
+// # At the task limit
+//
+// Running jobs continue, but new commands and relayed connections cannot start, and the agent cannot restart. fleet
+// order cancel --running frees tasks, as does fleet kill over a connection that is still open.
+//
 // The package knows nothing about HTTP, API tokens or the plane.
 package session
 

@@ -15,6 +15,10 @@
 //
 // Every call rereads the files, so that a removed key is no longer accepted. Only commands that run on the machine
 // itself change them, and the signed member lists of the machine's team (R49).
+//
+// # The audit log
+//
+// The audit log records each change as `machine.signers`, with up to 256 keys but without their limits.
 package signers
 
 import (

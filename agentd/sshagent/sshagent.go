@@ -4,6 +4,11 @@
 // SSH_AUTH_SOCK works again after a reconnect. If several clients forward an ssh-agent, requests go to the newest
 // client, because an older connection may have died unnoticed.
 //
+// # Restricted keys
+//
+//   - A key restricted with `ssh-add -h` logs in to the hosts and jump hosts that were named, but cannot be used from
+//     the machine.
+//
 // The package knows nothing about HTTP and does not interpret the requests.
 package sshagent
 

@@ -23,5 +23,9 @@
 // A single fault loses one file. If several are missing, a user has removed them, for example to prepare a disk
 // image, and their copies are deleted too.
 //
+// # Deleting a file on purpose
+//
+// To delete a file that has a copy permanently, stop the agent and delete its `.copy` too.
+//
 // The package must know nothing about the plane, and nothing about a file except how to recognize a valid one.
 package statebackup

@@ -61,5 +61,9 @@
 //
 // On other systems, the package uses fsnotify, which identifies directories by name.
 //
+// # macOS
+//
+// A rename is reported as removed and created.
+//
 // The package knows nothing about HTTP, tokens or path resolution. Its caller opens the directory.
 package watch

@@ -36,4 +36,22 @@
 //
 // Installing or joining enables systemd lingering if polkit or sudo allows it. At a terminal, a join script or a single-host
 // install prompts for the sudo password, except with --yes or --json. Otherwise it prints the command to run.
+//
+// # Which machine --replace deletes
+//
+// The old machine must belong to the user or the team, and normally has the same name and SSH destination. In a team,
+// the destination can differ if the old machine no longer runs. Users can also replace a machine of their own that no
+// longer runs and has no SSH link.
+//
+// # A lost connection
+//
+// If an install loses its connection, its lock can persist for 15 minutes. The error explains how to release it
+// sooner.
+//
+// # Hosts that fleet refuses
+//
+//   - An install fails with ForceCommand internal-sftp, the shell nologin, MaxSessions 0, a read-only ~/.config, or
+//     less than 96 MiB free.
+//   - It also fails if the home directory is missing, read-only or noexec. --scope system installs elsewhere.
+//   - --sudo and fleet setup fail if the basic tools are outside /usr/bin and /bin, as on NixOS.
 package install

@@ -5,6 +5,14 @@
 //
 // An event never contains a secret, a digest or a network address. Its actor comes
 // from the authenticated identity.
+//
+// # Rotating the sink manually
+//
+// An administrator can rename the sink's file, and then run systemctl reload planed. If planed restarts while the new
+// file is empty, it writes the whole log again. To replay such files, join all parts first. After a restore, leave
+// out the before-restore file and every older one.
+//
+//	zcat -f audit.log* | sort -t: -k2,2n -u >all.jsonl
 package audit
 
 import (

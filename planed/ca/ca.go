@@ -23,6 +23,15 @@
 // Authority.CrossSignedIntermediates. A client that trusts either root can therefore verify every certificate that the
 // intermediate issues.
 //
+// # SPIFFE
+//
+// Other services can identify machines by their certificates' names, spiffe://TRUSTDOMAIN/machine/ID. The trust
+// domain is the host name given to planed init, and never changes. The certificates omit serverAuth, so strict
+// X.509-SVID validators reject them.
+//
+// GET /v1/spiffe/bundle serves the root certificates. Aborting a root rotation lowers spiffe_sequence, so those
+// services must reload the bundle afterward.
+//
 // The package must not depend on HTTP, the store or machine logic.
 package ca
 

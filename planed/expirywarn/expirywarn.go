@@ -1,6 +1,17 @@
 // Package expirywarn decides which certificates of the plane and which tokens need a warning. The status, the overviews,
 // the metrics and the notifications all ask it, so they agree.
 //
+// # Rules
+//
+//   - Warnings start only in the last quarter of a certificate's or token's lifetime. A working ACME client renews
+//     earlier, so it never triggers one.
+//   - A command that uses an expiring token warns on standard error. Users see warnings for their own tokens, and
+//     owners see every warning.
+//   - If the plane is reloaded with an invalid certificate, it keeps serving the valid one. After a restart, it
+//     serves the invalid one.
+//   - A job gets a warning when its signing key nears its --until date. Outside a team, that requires a token with
+//     the read scope.
+//
 // It must not know where certificates come from, or how a warning reaches a user.
 package expirywarn
 

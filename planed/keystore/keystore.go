@@ -7,6 +7,14 @@
 // PKCS #11 needs cgo, and planed is normally built without cgo. Only a build with
 // cgo and the tag pkcs11 can open tokens. Other builds return an error for such a URI.
 //
+// # Using a token
+//
+// Build planed with make planed-pkcs11, and name a key with a URI:
+//
+//	pkcs11:token=…;object=…;id=%01?module-path=…&pin-source=FILE
+//
+// Add ReadWritePaths= to the unit for a file-based token, or PrivateDevices=no and DeviceAllow= for a device.
+//
 // The package must not know what the keys are for.
 package keystore
 

@@ -28,6 +28,15 @@
 //   - A plane that was paused for more than ten seconds, such as a stopped process or virtual machine, treats this as a
 //     restart, and makes no machine absent.
 //
+// # Rare cases
+//
+//   - On a plane that was created before grouping existed, grouping is still on for mail, the webhook formats text
+//     and plain, Slack, Discord, Google Chat, ntfy.sh, and a webhook that planed setup adds.
+//   - database_unavailable is normally sent after about 70 seconds. A replica that starts during the outage sends
+//     nothing. While it lasts, fleet_problems has no other kinds, and fleet_machines keeps its last value.
+//   - The first start reports all current problems. If the program fails, the plane retries at least every two
+//     minutes.
+//
 // The package must not know HTTP or how a message reaches a user.
 package notify
 

@@ -79,5 +79,19 @@
 // An ID is unique on each machine, so another user could submit it first just to block it. If the machine does not trust
 // that user's key, the plane therefore cancels their order with wire.OrderIDTaken, and accepts the new one.
 //
+// # Audit entries
+//
+// The audit log records `batch.fail`, `batch.cancel`, `batch.retry`, `batch.end`, `order.dismiss`, `order.stop` and
+// `order.stop_refused`.
+//
+// # Awaited machines
+//
+// An order's awaits field is check while the plane waits for a canary's check-in, and boot while it waits for a
+// reboot.
+//
+// # Limits
+//
+// Unfinished orders are limited to 2,048 and 128 MiB per machine, 512 MiB per user, and 2 GiB in total.
+//
 // The package must not know HTTP, stores, or what is in an order.
 package order

@@ -47,5 +47,11 @@
 // listed replica has not copied to its sink. Wrong approval codes are counted across replicas. The file `presented`, which
 // records whether machines have seen the plane's own certificate, is not shared.
 //
+// # If replica.key leaks
+//
+// Stop all replicas, run DELETE FROM shared in the database, and delete replica.key on every host. Start the replica
+// that ran last, and copy its new key to the others. Then replace the root and intermediate certificates and the gate
+// token.
+//
 // The package must not know about HTTP or any particular store implementation.
 package replica

@@ -111,5 +111,10 @@
 // kind. It reports rotation_undone for the gate token, even if the rotation was still running, unless the files contain
 // only the latest token. It does the same for the URL and the root if the data directory is as old as the backup.
 //
+// # Aborting a move
+//
+// A machine that has just switched to the new URL is cut off for at most two check-in intervals plus a minute, or 13
+// intervals plus a minute if the new URL is down.
+//
 // The package must not depend on HTTP, or know what a value is used for.
 package rotation

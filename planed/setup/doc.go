@@ -39,6 +39,16 @@
 //
 // A backup includes the files named in the plane's flags, environment variables and LoadCredential= settings.
 //
+// # Limits with nginx
+//
+// nginx needs no certificate. No other site can share the port, and all clients share one rate limit for failed
+// logins. For more than about 300 machines, raise `worker_connections`: each machine uses two.
+//
+// # A new invitation
+//
+// If nobody can log in, `--new-invitation` gives another key access to the plane and depot. Machines accept that
+// key's orders only after an administrator runs `fleet team add`.
+//
 // The package must not link the depot's code. It knows the depot as an administrator does: by its unit, its settings, its
 // file of signers and its certificate.
 package setup

@@ -7,6 +7,22 @@
 // the size. Only a lifecycle rule of the bucket removes the objects of slots.
 //
 // Only fleet-host may link this package. It must not know what an object contains, and asks no metadata service.
+//
+// # Stores
+//
+// With POST, a compromised machine can store any number of 8 MiB objects. With PUT, it can store 64 objects per order
+// (641 with --fetch) of any size.
+//
+//   - SeaweedFS 4.18 supports POST, and is tested with machines.
+//   - MinIO 2025-01-20 supports POST, and is tested without machines.
+//   - Garage 2.2 needs PUT, a TLS proxy, and its s3_region as --region. It is tested without machines.
+//   - According to their documentation, Amazon S3 supports POST, and Cloudflare R2 and Backblaze B2 need PUT. Google
+//     Cloud Storage needs an HMAC key, and probably PUT.
+//
+// # Moving between buckets
+//
+// fleet uses one set of credentials. If two buckets need different ones, copy fleet-kept/ with the provider's tools,
+// and switch with fleet depot use --no-copy.
 package s3
 
 import (

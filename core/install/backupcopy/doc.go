@@ -18,5 +18,11 @@
 //   - first.backup, and files that the package did not write, are never removed.
 //   - A download leaves at least as much of the disk free as it takes.
 //
+// # When fleet copies
+//
+// Only an owner can download a backup. Commands that use the plane look for a new one at most hourly, and do not wait
+// for it. The overview and rotations look immediately, and wait up to two seconds. The download continues in the
+// background, and the next command resumes an interrupted one.
+//
 // The package must know nothing of flags, logins or processes.
 package backupcopy

@@ -16,6 +16,11 @@
 // The script of one version must work with the directories of all others. It keeps its state in short symbolic links,
 // which a full disk still accepts.
 //
+// # What counts as a crash
+//
+// Stops, restarts and power failures do not count as crashes, and SIGKILL counts only under launchd, OpenRC and
+// plugins that do not tell the guard how the agent ended.
+//
 // The package must know nothing about the plane, or how a service is registered.
 package crashguard
 

@@ -25,4 +25,15 @@
 // It does not warn if only fleet's header comment or the task limit differs.
 //
 // Every machine carries this package, so it must not know SSH, the plane's client, or the state of a workstation.
+//
+// # Which plugin runs
+//
+// A rollback uses the machine's earlier plugin, and the workstation's if that fails. A system service under a non-root
+// account is always rolled back with the workstation's.
+//
+// fleet uninstall needs the machine's service manager plugin. If the workstation does not have it, fleet uses the
+// machine's copy, but never runs a non-root account's copy as root.
+//
+// admit --replace and install --replace name the old machine's plugins that the new one is missing. A rollback
+// restores the previous agent with its plugins, and names those that changed.
 package steps

@@ -19,5 +19,10 @@
 // The chain cannot show that it has no later list. A party that has not heard of a removal believes the removed
 // administrator, and can end up on her branch of a fork. MergeFork joins the branches, if someone is an administrator of both.
 //
+// # A fork without a common administrator
+//
+// If nobody is an administrator on both sides, each workstation stays on the side that it saw first. Users then
+// delete the other side's files, and reclaim its machines with fleet team sync --take-over.
+//
 // The package must not know where lists are stored, or how they travel. agentd links it, so it must stay small.
 package teamlist

@@ -27,5 +27,10 @@
 //     would arrive as typed text.
 //   - attach --detach sends no Ctrl-D to a terminal session after its input, so a shell stays open.
 //
+// # Who counts as a terminal
+//
+// A CI job's log must be complete even if it goes to a terminal. fleet therefore treats a terminal like a pipe with
+// several machines or --jsonl. So does exec without -t, if its input is redirected or it has --no-input.
+//
 // The package must not know how the session is created, or how its machine is reached.
 package attach

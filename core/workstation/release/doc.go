@@ -39,4 +39,16 @@
 //     ends a gap (acceptloss.go).
 //  5. A version's document is written after its files and per-machine files. An index is written before a document is removed.
 //  6. A machine never returns to an older per-machine file (planner/entrychoice.go). The machine enforces that too.
+//
+// # Plans in JSON
+//
+// With --json, the plan is in plan, in plans for sync, and in each machine's changes for run and label. Each action
+// is install, check (restart the health check), remove (leave the release), cancel (a waiting order), unchanged or
+// skipped.
+//
+// # A false claim by an operator
+//
+// A false claim about an order's release installs nothing. One by an operator, an owner or their token can however
+// delay or replace the real waiting orders, and block fleet release. To recover, remove the token or cancel the false
+// batch, then run fleet release sync --failed.
 package release

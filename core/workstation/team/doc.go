@@ -69,4 +69,9 @@
 //	keybackupplan.go    whether the depot should keep a key backup for a sole administrator
 //	names.go            a machine's name, and whether a user has confirmed it
 //	restoredplan.go     which changes to repeat on a plane that was restored from a backup
+//
+// # A name that nobody takes
+//
+// If no machine takes a renamed machine's old name, a colleague can keep using it over SSH until they run a command
+// that syncs the directory, such as `fleet run`.
 package team

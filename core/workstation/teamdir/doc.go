@@ -58,5 +58,12 @@
 // and people/NAME, each holding signed TOML. Only workstations verify those member lists; machines do not.
 // Writer.Upgrade converts such a directory.
 //
+// # Size
+//
+//   - All member lists together can have 16 MiB, and there can be 4,000 of them.
+//   - The members in one list can take 128 KiB.
+//   - One user can have 32 added keys and 16 workstations.
+//   - The directory in the depot can have 256 MiB and 200,000 files.
+//
 // This package knows nothing about planes, or about where a workstation stores its accepted state.
 package teamdir

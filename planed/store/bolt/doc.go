@@ -36,4 +36,9 @@
 //     nothing and does not affect the others in its transaction. If it fails after
 //     it wrote something, the transaction is rolled back, and the others run again.
 //   - A plain check-in changes only memory: a sequence number and a time.
+//
+// # The reserve for an export
+//
+// The file export.reserve holds a third of the audit log's size. After an upgrade or an export that used it, the
+// plane creates it once the disk has twice that much free.
 package bolt

@@ -52,4 +52,11 @@
 // is delivered only once. If a replica hangs in a transaction, writes wait a few seconds until the server aborts it. A
 // server that stopped because it cannot write its log needs free space and a restart. Four connections outside the pool are
 // reserved for check-ins, heartbeats and changes. The tests in contrib/test/replicas simulate these failures.
+//
+// # Options in the connection string
+//
+//   - pool_max_conns=N sets each replica's pool size (default 8).
+//   - search_path=SCHEMA uses an existing schema other than public.
+//   - default_query_exec_mode=cache_describe avoids server-side prepared statements, for poolers such as PgBouncer
+//     1.18 in transaction mode. PgBouncer also rejects search_path: set that with ALTER ROLE.
 package postgres

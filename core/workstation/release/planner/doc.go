@@ -57,4 +57,21 @@
 //
 // Patches are built for at least 64 KiB of files, from the three most common versions on the target machines (ChoosePatchBases).
 // More are built later if a returning machine needs one.
+//
+// # A device that is admitted again
+//
+// A device that returns under its old name still runs the right software, so fleet.freeze and fleet.window apply to
+// its updates. Suppose that a till ran v1, and its ring is now at v2. With either label, it reinstalls v1
+// immediately, and gets v2 when the label allows. If a restore lost v1, fleet reports that instead of downgrading the
+// till.
+//
+// A device counts as new, and gets its ring's version immediately, if it returns under another name, from another
+// team, or in a ring that never had its version. Orders that are queued before it joins, as with fleet admit
+// --with-each, also treat it as new.
+//
+// # Ambiguous names
+//
+// If a user renames the machine gw, and gives another machine that name, fleet cannot tell which one a release for gw
+// means. Whichever has the release keeps getting updates, but the other does not receive it. The overview prints the
+// commands that settle the question.
 package planner
