@@ -20,12 +20,12 @@ func (inst *Installation) restartAsEarlierVersion(ctx context.Context, version, 
 	if _, isLocal := inst.Conn.(localConnection); !isLocal && inst.ServiceRecord != nil && !inst.isNonRootSystemScope() {
 		for _, program := range []string{version, other} { // the first may be too old for this action
 			outcome, err := inst.runServiceStep(ctx, program, "--plugin-of", version, "restart")
-			if outcome.Applied {
-				return err
-			}
 			if outcome.Error != "" { // the update may have been meant to replace that plugin
 				inst.deps.warn("cannot restart the agent with the machine's plugin: %s", outcome.Error)
 				break
+			}
+			if outcome.Applied {
+				return err
 			}
 		}
 	}
