@@ -3,8 +3,11 @@ package cli
 import (
 	"context"
 	"errors"
+	"sync"
 
+	"fleet.example/fleet/core/cli/session"
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/relay"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/invocation/cmdflags"
@@ -15,9 +18,8 @@ import (
 
 // runInMux implements mux.RunForClient.
 func runInMux(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, args []string, std command.IO) int {
-	all := commands(installenv.Build{}, reach.ForMuxClient(client, p))
-	applyMuxRules(client, all)
-	app := newApp(std.Getenv, "", all)
+	app := appForMux(std.Getenv, reach.ForMuxClient(client, p), args)
+	applyMuxRules(client, app.Commands)
 	app.WrapRun = func(ctx context.Context, c *command.Call, run func(context.Context) error) error {
 		if !muxMayRun(c.MuxPolicy(), c) { // before the mux reads a job's files, or asks the depot
 			return errDeclined
@@ -25,6 +27,18 @@ func runInMux(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, 
 		return teamautosave.WrapCommand(ctx, c, run)
 	}
 	return app.MainContext(ctx, args, std)
+}
+
+// appForMux builds only the commands for sessions if the line begins with one. The whole table costs a tenth of a short command's time.
+func appForMux(getenv func(string) string, via reach.Reach, args []string) *command.App {
+	whole := sync.OnceValue(func() *command.App { return newApp(getenv, "", commands(installenv.Build{}, via)) })
+	if len(args) < 2 || (args[1] != "exec" && args[1] != "rsh") {
+		return whole()
+	}
+
+	app := newApp(getenv, "", skipUpfrontSync(relay.WrapCommands(via, session.Commands)...))
+	app.Whole = whole
+	return app
 }
 
 // errDeclined tells the client to run the command itself. Its text is never shown.
