@@ -3,6 +3,7 @@ package relay
 import (
 	"runtime"
 	"slices"
+	"strings"
 
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/cpu"
@@ -20,5 +21,5 @@ func ciphersFor(hasAES bool) []string {
 	if !hasAES && slices.Contains(all, ssh.CipherChaCha20Poly1305) { // FIPS mode has no ChaCha20
 		return []string{ssh.CipherChaCha20Poly1305}
 	}
-	return all
+	return slices.DeleteFunc(all, func(name string) bool { return strings.HasSuffix(name, "-ctr") }) // see socket.JoinSSHPackets
 }

@@ -31,23 +31,3 @@ func (g *bufferedConn) Read(b []byte) (int, error) {
 	}
 	return n, err
 }
-
-// x/crypto/ssh also writes the first 4 KiB of a packet separately. No packet of the gateway has exactly that size: the plain ones
-// are shorter, and its ciphers add 4 bytes to a multiple of 8.
-const packetHeadSize = 4 << 10
-
-// wholePacketConn joins those writes, because each would become a packet of the outer connection.
-type wholePacketConn struct {
-	net.Conn
-	packet []byte
-}
-
-func (c *wholePacketConn) Write(p []byte) (int, error) {
-	c.packet = append(c.packet, p...)
-	if len(c.packet) == packetHeadSize {
-		return len(p), nil
-	}
-	_, err := c.Conn.Write(c.packet)
-	c.packet = c.packet[:0]
-	return len(p), err
-}

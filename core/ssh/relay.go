@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/socket"
 )
 
 const (
@@ -69,7 +70,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayClientPass,
 
 	stop := context.AfterFunc(limited, func() { stream.Close() })
 	stream.SetDeadline(time.Now().Add(relayKeyExchangeTimeout))
-	timed := &rttConn{Conn: newBufferedConn(c.activity)}
+	timed := &rttConn{Conn: socket.JoinSSHPackets(newBufferedConn(c.activity))}    // fleet prefers the ciphers that this needs
 	conn, channels, requests, err := ssh.NewClientConn(timed, m.MachineName, conf) // it closes the stream after an error
 	stop()
 
