@@ -8,15 +8,15 @@ import (
 )
 
 // canRunInMux reports whether the mux may run the call. The mux has neither the person's terminal nor their file
-// descriptors. --jsonl buffers partial lines, which would be lost if the mux exited.
+// descriptors. JSON output is buffered, and would be lost if the mux exited. The mux's client also cannot report errors in JSON.
 func (opts *execOptions) canRunInMux(c *command.Call) bool {
 	for _, name := range opts.variables.Files {
 		if name != "" && !reach.IsProcessIndependentFile(c.ResolvePath(name)) {
 			return false
 		}
 	}
-	collectsOutput := c.JSONLines || (c.JSON && !opts.detach)
-	return fanout.NamesOneMachine(c) && !opts.allocatePTY && !opts.scriptSet && !collectsOutput && opts.timeout == 0 && !opts.sessionName.set
+	printsJSON := c.JSON || c.JSONLines
+	return fanout.NamesOneMachine(c) && !opts.allocatePTY && !opts.scriptSet && !printsJSON && opts.timeout == 0 && !opts.sessionName.set
 }
 
 // routeOutputViaMuxClient lets the client of the mux count every byte of the session's output, including the missing ones. The

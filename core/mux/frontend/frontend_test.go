@@ -366,11 +366,12 @@ func TestFleetFrontReportsFailedWrite(t *testing.T) {
 		no       syscall.Errno
 		exit     int
 		hostArgs []string
+		errOut   string
 	}{
-		"exec, full disk":     {full, words, syscall.ENOSPC, 0, rejoined("0:0:0")},
-		"exec, closed pipe":   {w, words, syscall.EPIPE, 141, nil},
-		"a list, full disk":   {full, ls, syscall.ENOSPC, 0, ls},
-		"a list, closed pipe": {w, ls, syscall.EPIPE, 0, ls},
+		"exec, full disk":     {full, words, syscall.ENOSPC, 255, nil, "fleet: cannot write output: no space left on device\n"},
+		"exec, closed pipe":   {w, words, syscall.EPIPE, 141, nil, ""},
+		"a list, full disk":   {full, ls, syscall.ENOSPC, 0, ls, ""},
+		"a list, closed pipe": {w, ls, syscall.EPIPE, 0, ls, ""},
 	} {
 		c := served(t, func(h *host) {
 			h.expect(Go, 0)
@@ -382,8 +383,8 @@ func TestFleetFrontReportsFailedWrite(t *testing.T) {
 		}, func(a *muxRun) {
 			a.stdout, a.args = x.to, x.args
 		})
-		if c.exit != x.exit || c.done != (x.hostArgs == nil) || !cmp.Equal(c.hostArgs, x.hostArgs) || c.errOut != "" {
-			t.Errorf("%s: served: got %+v, want the exit and handover of this case, and empty stderr", name, c)
+		if c.exit != x.exit || c.done != (x.hostArgs == nil) || !cmp.Equal(c.hostArgs, x.hostArgs) || c.errOut != x.errOut {
+			t.Errorf("%s: served: got %+v, want the exit, handover and stderr of this case", name, c)
 		}
 	}
 }
