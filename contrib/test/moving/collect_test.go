@@ -140,15 +140,26 @@ func TestCollectingSurvivesFaults(t *testing.T) { // R62
 	if overview, _, _ := w.run("", "fleet", "overview"); strings.Contains(overview, batch) {
 		t.Errorf("a successful run did not resolve the failure: %s", overview)
 	}
+
+	t.Log("a new machine inherits the directory of a deleted one")
+	writeText(t, state, regexp.MustCompile(`"machines":{"\w+"`).ReplaceAllString(readFile(t, state), `"machines":{"`+wire.NewMachineID()+`"`))
+	w.collects("echo kept >copy/heath/mark", 0, "")
+	w.wantCopy("heath/mark", "kept\n")
 }
 
 // The job's share has 230 MiB for files, and an unfinished upload cannot be freed.
 func TestMachinesShareRoomInDepot(t *testing.T) { // R62
 	t.Parallel()
 	w := newCollectWorld(t, "moor", "fen")
+	w.collects("", 0, "") // machines that have caught up must share it too
 	w.collects("dd if=/dev/zero of=data/big bs=1048576 seek=109 count=1 2>/dev/null; echo small >data/small", 8, "")
 	w.wantCopy("fen/data/small", "small\n")
-	w.collects("test ! -e copy/moor/data/big; test ! -e copy/fen/data/big", 0, "")
+
+	t.Log("a backlog that has not shrunk for a day is reported")
+	state := w.root + "/copy/.fleet/state.json"
+	writeText(t, state, regexp.MustCompile(`"bytes":\d+,"at":"[^"]*"`).ReplaceAllString(readFile(t, state), `"bytes":1,"at":"2020-01-01T00:00:00Z"`))
+	w.collects("test ! -e copy/moor/data/big; test ! -e copy/fen/data/big; dd if=/dev/zero of=data/more bs=1048576 seek=109 count=1 2>/dev/null",
+		3, "fen: it is not catching up")
 	w.must("/usr/bin/env", "cmp", w.root+"/data/big", w.root+"/copy/moor/data/big")
 	w.must("/usr/bin/env", "cmp", w.root+"/data/big", w.root+"/copy/fen/data/big")
 }

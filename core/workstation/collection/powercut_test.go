@@ -64,7 +64,7 @@ func TestFullDiskLosesNothing(t *testing.T) { // R62
 			}
 			return 0
 		})
-		if _, _, err := s.Save("id", bytes.NewReader(archive)); !errors.Is(err, syscall.ENOSPC) {
+		if _, _, err := s.Save("id", bytes.NewReader(archive), false); !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("got %v, want a full disk, so that the archive stays in the depot", err)
 		}
 		s.want("moor/data", map[string]string{"log": long})
