@@ -1,43 +1,42 @@
 // Package compress compresses one direction of a stream while its link is slow. The stream is a sequence of segments, and
-// the writer decides for each of them. The compressed ones form a single Zstandard frame (RFC 8878), which is flushed after
-// each segment, so the reader must decompress all of them, in order.
+// the writer decides for each of them. The compressed ones form a single stream of the codec, which is flushed after each
+// segment, so the reader must decompress all of them, in order.
 //
-// The package knows nothing about how a protocol marks its segments.
+// The package knows no codec, so that each program links only its own, and nothing about how a protocol marks its segments.
 package compress
 
 import (
 	"bytes"
-	"errors"
-	"fmt"
 	"io"
 	"math"
 	"time"
-
-	"github.com/klauspost/compress/zstd"
 )
 
 const (
-	// MaxSegment is the largest plain size of a compressed segment, in bytes.
-	MaxSegment = 256 << 10
-	// MaxCompressedSegment leaves room for the overhead on incompressible data.
-	MaxCompressedSegment = MaxSegment + 4<<10
 	// Threshold is how many bytes a stream carries before it starts the codec, so that short streams do not pay for one.
 	Threshold = 16 << 10
 	// minSegment is the shortest segment that is worth compressing, in bytes.
 	minSegment = 256
-	// windowSize limits the memory that the other side can make a Decoder use.
-	windowSize = 1 << 20
 )
 
-// Encoder compresses segments. The zero value is ready. It is not safe for concurrent use.
-type Encoder struct {
-	// Fastest compresses less, but about twice as fast and with less memory.
-	Fastest bool
+// Codec is the writer of a compression format.
+type Codec interface {
+	io.Writer
+	Flush() error
+}
 
+// Encoder compresses segments. It is not safe for concurrent use.
+type Encoder struct {
+	newCodec     func(io.Writer) (Codec, error)
+	codec        Codec // nil until the first Compress
+	output       bytes.Buffer
 	gauge        linkGauge
 	writtenBytes int64
-	codec        *zstd.Encoder // nil until the first Compress
-	output       bytes.Buffer
+}
+
+// NewEncoder starts no codec yet.
+func NewEncoder(newCodec func(io.Writer) (Codec, error)) *Encoder {
+	return &Encoder{newCodec: newCodec}
 }
 
 // Pays reports whether p should be compressed.
@@ -48,17 +47,11 @@ func (e *Encoder) Pays(p []byte) bool {
 	return e.gauge.favorsCompression(time.Now()) && !looksRandom(p)
 }
 
-// Compress compresses at most MaxSegment bytes. The result is valid until the next call. After an error, the stream must end.
+// Compress returns a segment that is valid until the next call. After an error, the stream must end.
 func (e *Encoder) Compress(plain []byte) (_ []byte, err error) {
 	began := time.Now()
 	if e.codec == nil {
-		level := zstd.SpeedDefault
-		if e.Fastest {
-			level = zstd.SpeedFastest
-		}
-		e.codec, err = zstd.NewWriter(&e.output, zstd.WithEncoderLevel(level), zstd.WithWindowSize(windowSize),
-			zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false)) // SSH protects the bytes
-		if err != nil {
+		if e.codec, err = e.newCodec(&e.output); err != nil {
 			return nil, err
 		}
 	}
@@ -100,37 +93,4 @@ func looksRandom(p []byte) bool {
 	}
 
 	return bits > randomBitsPerByte
-}
-
-// Decoder reverses an Encoder. The zero value is ready. It is not safe for concurrent use.
-type Decoder struct {
-	codec  *zstd.Decoder // nil until the first Decompress
-	input  bytes.Reader
-	output []byte
-}
-
-// Decompress returns exactly size bytes, or an error. The result is valid until the next call.
-func (d *Decoder) Decompress(compressed []byte, size int) (_ []byte, err error) {
-	if size < 0 || size > MaxSegment {
-		return nil, errors.New("compressed segment is too long")
-	}
-
-	d.input.Reset(compressed)
-	if d.codec == nil { // without concurrency, the codec does not read ahead, and has no goroutine to end
-		d.codec, err = zstd.NewReader(&d.input,
-			zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(windowSize), zstd.WithDecoderMaxMemory(windowSize))
-		if err != nil {
-			return nil, err
-		}
-		d.output = make([]byte, MaxSegment)
-	}
-
-	if _, err := io.ReadFull(d.codec, d.output[:size]); err != nil {
-		return nil, fmt.Errorf("cannot decompress a segment: %v", err)
-	}
-	if d.input.Len() > 0 {
-		return nil, errors.New("segment is longer than its stated size")
-	}
-
-	return d.output[:size], nil
 }

@@ -7,6 +7,7 @@ import (
 
 // The test sends 1 GiB through a model of a link with a buffer, and of a codec that handles 50 MB/s.
 func TestGaugeCompressesOnlyOnSlowLinks(t *testing.T) {
+	const segment = 256 << 10
 	const total, buffer, codecSpeed = 1 << 30, 4 << 20, 50e6
 	for name, c := range map[string]struct {
 		linkSpeed   float64
@@ -24,13 +25,13 @@ func TestGaugeCompressesOnlyOnSlowLinks(t *testing.T) {
 		timeFor := func(bytes int, speed float64) time.Duration { return time.Duration(float64(bytes) / speed * 1e9) }
 
 		compressed := 0
-		for range total / MaxSegment {
-			size := MaxSegment
+		for range total / segment {
+			size := segment
 			if gauge.favorsCompression(now) {
 				size /= c.ratio
-				compressed += MaxSegment
-				now = now.Add(timeFor(MaxSegment, codecSpeed))
-				gauge.recordCompression(MaxSegment, size, timeFor(MaxSegment, codecSpeed))
+				compressed += segment
+				now = now.Add(timeFor(segment, codecSpeed))
+				gauge.recordCompression(segment, size, timeFor(segment, codecSpeed))
 			}
 			drained = now.Add(max(drained.Sub(now), 0) + timeFor(size, c.linkSpeed))
 			blocked := max(drained.Sub(now)-timeFor(buffer, c.linkSpeed), 0)

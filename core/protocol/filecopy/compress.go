@@ -15,14 +15,14 @@ import (
 //
 //	u32 plain size, u32 compressed size, content
 //
-// A compressed size of 0 means that the content is not compressed. Package compress describes the others.
+// A compressed size of 0 means that the content is not compressed. Package compress and zstd.go describe the others.
 
 const segmentHeaderLen = 8
 
 // segmentWriter writes segments. It is not safe for concurrent use.
 type segmentWriter struct {
 	conn    io.Writer
-	encoder compress.Encoder
+	encoder *compress.Encoder
 	buf     []byte
 }
 
@@ -34,7 +34,7 @@ func (w *segmentWriter) Write(p []byte) (n int, err error) {
 		return len(p), nil
 	}
 
-	for plain := range slices.Chunk(p, compress.MaxSegment) {
+	for plain := range slices.Chunk(p, maxSegment) {
 		compressed, err := w.encoder.Compress(plain)
 		if err != nil {
 			return n, err
@@ -74,7 +74,7 @@ func (w *segmentWriter) writeSegment(plain, compressed []byte) error {
 // segmentReader reverses segmentWriter. It is not safe for concurrent use.
 type segmentReader struct {
 	conn    *bufio.Reader
-	decoder compress.Decoder
+	decoder zstdDecoder
 
 	uncompressedLeft   int64  // unread bytes of an uncompressed segment
 	unreadDecompressed []byte // unread bytes of a compressed segment
@@ -112,12 +112,12 @@ func (r *segmentReader) nextSegment() error {
 	case compressedSize == 0:
 		r.uncompressedLeft = int64(size)
 		return nil
-	case compressedSize > compress.MaxCompressedSegment:
+	case compressedSize > maxCompressedSegment:
 		return malformedf("compressed segment is too long")
 	}
 
 	if r.compressedBuf == nil {
-		r.compressedBuf = make([]byte, compress.MaxCompressedSegment)
+		r.compressedBuf = make([]byte, maxCompressedSegment)
 	}
 
 	compressed := r.compressedBuf[:compressedSize]
@@ -126,7 +126,7 @@ func (r *segmentReader) nextSegment() error {
 	}
 
 	var err error
-	if r.unreadDecompressed, err = r.decoder.Decompress(compressed, int(size)); err != nil {
+	if r.unreadDecompressed, err = r.decoder.decompress(compressed, int(size)); err != nil {
 		return malformedf("%v", err)
 	}
 	return nil

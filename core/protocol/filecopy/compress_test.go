@@ -24,10 +24,10 @@ func TestSegmentsAreCompressedOnlyWhenUseful(t *testing.T) {
 	}{
 		"short":        {content: make([]byte, compress.Threshold-1)},
 		"random":       {content: random},
-		"compressible": {content: make([]byte, 3*compress.MaxSegment+1), compressed: true},
+		"compressible": {content: make([]byte, 3*maxSegment+1), compressed: true},
 	} {
 		var stream bytes.Buffer
-		w := &segmentWriter{conn: &stream}
+		w := &segmentWriter{conn: &stream, encoder: newZstdEncoder()}
 		if _, err := w.Write(c.content); err != nil {
 			t.Fatal(err)
 		}
@@ -41,13 +41,13 @@ func TestSegmentsAreCompressedOnlyWhenUseful(t *testing.T) {
 }
 
 func FuzzSegments(f *testing.F) {
-	for _, sizes := range [][2]uint32{{0, 0}, {1, 0}, {1 << 31, 0}, {compress.MaxSegment, 1}, {compress.MaxSegment + 1, 1}, {1, compress.MaxCompressedSegment + 1}} {
+	for _, sizes := range [][2]uint32{{0, 0}, {1, 0}, {1 << 31, 0}, {maxSegment, 1}, {maxSegment + 1, 1}, {1, maxCompressedSegment + 1}} {
 		f.Add(append(appendU32(appendU32(nil, sizes[0]), sizes[1]), 'x'))
 	}
 
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		n, err := io.Copy(io.Discard, readSegments(stream))
-		if n > int64(len(stream)/segmentHeaderLen)*compress.MaxSegment {
+		if n > int64(len(stream)/segmentHeaderLen)*maxSegment {
 			t.Errorf("%d bytes expand to %d", len(stream), n)
 		}
 		if err != nil && err != io.ErrUnexpectedEOF && !errors.Is(err, ErrMalformed) {

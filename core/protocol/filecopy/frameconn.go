@@ -72,7 +72,7 @@ func newFrameConn(ctx context.Context, conn net.Conn, end role, compresses bool,
 
 	if compresses {
 		source = &segmentReader{conn: bufio.NewReader(source)}
-		l.out = &segmentWriter{conn: l.out}
+		l.out = &segmentWriter{conn: l.out, encoder: newZstdEncoder()}
 	}
 
 	l.in = bufio.NewReaderSize(source, 64<<10)

@@ -1,11 +1,15 @@
-// Package packed compresses the large data frames of a session's stream (see frame.Packed). It knows nothing about sessions.
+// Package packed compresses the large data frames of a session's stream (see frame.Packed). It uses DEFLATE (RFC 1951),
+// because Zstandard would make the session host a fifth larger. It knows nothing about sessions.
 package packed
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/klauspost/compress/flate"
 
 	"fleet.example/fleet/core/protocol/compress"
 	"fleet.example/fleet/core/protocol/wire/frame"
@@ -19,13 +23,16 @@ const maxCountedPause = time.Second
 
 // Writer writes frames, and compresses them while that pays. It is not safe for concurrent use.
 type Writer struct {
-	encoder     compress.Encoder
+	encoder     *compress.Encoder
 	buf         []byte
 	lastWriteAt time.Time
 }
 
 // NewWriter starts no codec yet.
-func NewWriter() *Writer { return &Writer{encoder: compress.Encoder{Fastest: true}} }
+func NewWriter() *Writer {
+	const level = 5 // the higher ones are much slower
+	return &Writer{encoder: compress.NewEncoder(func(w io.Writer) (compress.Codec, error) { return flate.NewWriter(w, level) })}
+}
 
 // Write writes b, whose whole frames begin at the offset `first`. A nil Writer compresses nothing.
 func (k *Writer) Write(w io.Writer, b []byte, first int) error {
@@ -79,21 +86,34 @@ func isPackable(one []byte) bool {
 }
 
 // Accept makes a reader return the content of packed frames.
-func Accept(r *frame.Reader) {
-	var decoder compress.Decoder
-	r.Unpack = func(p []byte) (frame.Type, []byte, error) { return unpack(&decoder, p) }
+func Accept(r *frame.Reader) { r.Unpack = new(decoder).unpack }
+
+// historySize is how far back DEFLATE can refer.
+const historySize = 32 << 10
+
+// decoder restarts its codec for each segment, so that the codec never waits for the next one.
+type decoder struct {
+	codec  io.Reader // nil until the first segment
+	input  bytes.Reader
+	output []byte // the history, followed by the last frame
 }
 
-func unpack(decoder *compress.Decoder, p []byte) (frame.Type, []byte, error) {
-	if len(p) < 4 {
+func (d *decoder) unpack(p []byte) (frame.Type, []byte, error) {
+	if len(p) < 4 || binary.BigEndian.Uint32(p) > frame.DataHeadroom+frame.MaxData {
 		return 0, nil, frame.ErrMalformed
 	}
-	one, err := decoder.Decompress(p[4:], int(binary.BigEndian.Uint32(p)))
-	if err != nil {
-		return 0, nil, fmt.Errorf("%w: %v", frame.ErrMalformed, err)
+
+	d.input.Reset(p[4:])
+	if d.codec == nil {
+		d.codec = flate.NewReader(&d.input)
 	}
-	if !isPackable(one) {
-		return 0, nil, frame.ErrMalformed
+	history := append(d.output[:0], d.output[max(0, len(d.output)-historySize):]...)
+	d.codec.(flate.Resetter).Reset(&d.input, history)
+
+	d.output = append(history, make([]byte, binary.BigEndian.Uint32(p))...)
+	one := d.output[len(history):]
+	if _, err := io.ReadFull(d.codec, one); err != nil || !isPackable(one) {
+		return 0, nil, fmt.Errorf("%w: cannot unpack a frame", frame.ErrMalformed)
 	}
 	return frame.Type(one[0]), one[frame.HeaderLen:], nil
 }

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
+	mrand "math/rand/v2"
 	"slices"
 	"testing"
 
@@ -61,6 +63,29 @@ func TestOnlyLargeDataFramesArePacked(t *testing.T) {
 				t.Errorf("got %d of %d bytes, %v", len(got), len(want), err)
 			}
 		})
+	}
+}
+
+func TestFramesOfAnySizeShareTheirHistory(t *testing.T) {
+	random := mrand.New(mrand.NewPCG(1, 1))
+	var stream bytes.Buffer
+	var want []byte
+	writer := NewWriter()
+
+	for range 200 {
+		var text []byte
+		for size := 1 + random.IntN(frame.MaxData-20); len(text) < size; {
+			text = fmt.Appendf(text, "request %d\n", random.IntN(5000))
+		}
+		one := frame.AppendData(nil, frame.Stdout, 0, text)
+		want = append(want, one...)
+		if err := writer.Write(&stream, one, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if got, err := unpackAll(stream.Bytes()); err != io.EOF || !bytes.Equal(got, want) || stream.Len() > len(want)/2 {
+		t.Errorf("got %d of %d bytes from %d, %v", len(got), len(want), stream.Len(), err)
 	}
 }
 

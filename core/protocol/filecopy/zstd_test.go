@@ -1,4 +1,4 @@
-package compress
+package filecopy
 
 import (
 	"bytes"
@@ -7,18 +7,18 @@ import (
 )
 
 func TestEachSegmentDecompressesOnArrival(t *testing.T) {
-	var sender Encoder
-	var receiver Decoder
+	sender := newZstdEncoder()
+	var receiver zstdDecoder
 
-	for _, size := range []int{1, 300, 128 << 10, 128<<10 + 1, MaxSegment, 7, MaxSegment, MaxSegment} {
+	for _, size := range []int{1, 300, 128 << 10, 128<<10 + 1, maxSegment, 7, maxSegment, maxSegment} {
 		random := make([]byte, size)
 		rand.Read(random)
 		for _, plain := range [][]byte{random, make([]byte, size), random} {
 			compressed, err := sender.Compress(plain)
-			if err != nil || len(compressed) > MaxCompressedSegment {
+			if err != nil || len(compressed) > maxCompressedSegment {
 				t.Fatalf("%d bytes became %d: %v", size, len(compressed), err)
 			}
-			if got, err := receiver.Decompress(compressed, size); err != nil || !bytes.Equal(got, plain) {
+			if got, err := receiver.decompress(compressed, size); err != nil || !bytes.Equal(got, plain) {
 				t.Fatalf("%d bytes: %v", size, err)
 			}
 		}
@@ -26,14 +26,14 @@ func TestEachSegmentDecompressesOnArrival(t *testing.T) {
 }
 
 func FuzzDecompress(f *testing.F) {
-	valid, _ := new(Encoder).Compress(make([]byte, 1000))
+	valid, _ := newZstdEncoder().Compress(make([]byte, 1000))
 	f.Add(valid, uint16(1000))
 	f.Add(valid, uint16(1001))
 	f.Add(valid[:len(valid)-1], uint16(1000))
 	f.Add([]byte("\x28\xb5\x2f\xfd\x00\xa8\x09\x00\x00x"), uint16(1)) // asks for a window of 2 GiB
 
 	f.Fuzz(func(t *testing.T, compressed []byte, size uint16) {
-		plain, err := new(Decoder).Decompress(compressed, int(size))
+		plain, err := new(zstdDecoder).decompress(compressed, int(size))
 		if err == nil && len(plain) != int(size) {
 			t.Errorf("got %d bytes, want %d: %v", len(plain), size, err)
 		}
