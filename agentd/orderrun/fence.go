@@ -41,10 +41,18 @@ type fencedFetch struct {
 
 var (
 	// errOutsideFence does not tell what exists behind a symlink.
-	errOutsideFence = errors.New("no such file in the directories allowed by --allow-fetch")
+	errOutsideFence = error(outsideFenceError{})
 	errAgentFiles   = errors.New("a limited key may not fetch from the agent's directory")
 	errSpecialFile  = errors.New("it is neither a regular file nor a directory")
 )
+
+// outsideFenceError counts as a missing file, which it often is: a collection skips a temporary file that has vanished.
+type outsideFenceError struct{}
+
+func (outsideFenceError) Error() string {
+	return "no such file in the directories allowed by --allow-fetch"
+}
+func (outsideFenceError) Is(target error) bool { return target == fs.ErrNotExist }
 
 // Open opens a regular file or a directory inside the fence.
 func (f *FetchFence) Open(path string) (*os.File, error) {

@@ -1,6 +1,7 @@
 package orderrun
 
 import (
+	"errors"
 	"io"
 	"io/fs"
 	"os"
@@ -61,6 +62,16 @@ func TestFenceDoesNotMoveWithLinkOfAnotherAccount(t *testing.T) { // R37
 	if file, err := (&FetchFence{AllowedBelow: []string{link}}).Open(link); err == nil {
 		file.Close()
 		t.Error("the fence has followed the link")
+	}
+}
+
+func TestFenceReportsVanishedFileAsMissing(t *testing.T) { // R62
+	dir := t.TempDir()
+	fence := FetchFence{AllowedBelow: []string{dir}}
+	for _, path := range []string{dir + "/day.tmp", "/etc/passwd"} { // it must not tell what exists outside
+		if _, err := fence.Open(path); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("%s: got %v, want a missing file", path, err)
+		}
 	}
 }
 

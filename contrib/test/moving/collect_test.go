@@ -155,9 +155,9 @@ func TestMachinesShareRoomInDepot(t *testing.T) { // R62
 	w.collects("dd if=/dev/zero of=data/big bs=1048576 seek=109 count=1 2>/dev/null; echo small >data/small", 8, "")
 	w.wantCopy("fen/data/small", "small\n")
 
-	t.Log("a backlog that has not shrunk for a day is reported")
+	t.Log("a backlog that has not shrunk for two days is reported")
 	state := w.root + "/copy/.fleet/state.json"
-	writeText(t, state, regexp.MustCompile(`"bytes":\d+,"at":"[^"]*"`).ReplaceAllString(readFile(t, state), `"bytes":1,"at":"2020-01-01T00:00:00Z"`))
+	writeText(t, state, regexp.MustCompile(`"bytes":\d+,"at":"[^"]*"`).ReplaceAllString(readFile(t, state), `"bytes":1,"grown":true,"at":"2020-01-01T00:00:00Z"`))
 	w.collects("test ! -e copy/moor/data/big; test ! -e copy/fen/data/big; dd if=/dev/zero of=data/more bs=1048576 seek=109 count=1 2>/dev/null",
 		3, "fen: it is not catching up")
 	w.must("/usr/bin/env", "cmp", w.root+"/data/big", w.root+"/copy/moor/data/big")

@@ -6,10 +6,13 @@ import "time"
 type Backlog struct {
 	Bytes int64     `json:"bytes"`
 	At    time.Time `json:"at"`
+	// HasGrown means that it was no less than the time before.
+	HasGrown bool `json:"grown,omitempty"`
 }
 
-// NoteBacklog records what a machine's latest archive left for later, and reports whether that is no less than a day ago.
-// A shorter period would fail a machine that produces by day and catches up at night.
+// NoteBacklog records what a machine's latest archive left for later, and reports whether that has failed to shrink on two
+// days running. A shorter period would fail a machine that produces by day and catches up at night, and a single one a machine that
+// was away.
 func (m *Machine) NoteBacklog(job string, bytes int64, now time.Time) (isStalled bool) {
 	earlier, found := m.Backlogs[job]
 	if bytes <= 0 {
@@ -18,8 +21,8 @@ func (m *Machine) NoteBacklog(job string, bytes int64, now time.Time) (isStalled
 		if m.Backlogs == nil {
 			m.Backlogs = map[string]Backlog{}
 		}
-		m.Backlogs[job] = Backlog{bytes, now}
-		return found && bytes >= earlier.Bytes
+		m.Backlogs[job] = Backlog{Bytes: bytes, At: now, HasGrown: found && bytes >= earlier.Bytes}
+		return earlier.HasGrown && m.Backlogs[job].HasGrown
 	}
 	return false
 }
