@@ -156,7 +156,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 	boot := rand.Text()
 	answers := []string{wire.RequestLogs}
 	if s.options.Orders != nil {
-		answers = append(answers, wire.FeatureBatches)
+		answers = append(answers, wire.FeatureBatches, wire.FeatureWeekdays) // fleet takes an agent without them for too old
 	}
 
 	loop := &checkin.Loop{Credentials: m.Store, Log: hclog.NewNullLogger(), BuildBody: func() wire.CheckBody {
