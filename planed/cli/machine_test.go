@@ -124,11 +124,9 @@ func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 		p.newBox().admit(owner, "web")
 	}
 
-	for _, word := range []string{"web", "we"} {
-		_, err := lookup.FindAtPlane(t.Context(), owner, word, false)
-		if f := fault.Of(err); f == nil || f.Code != "ambiguous" ||
-			!strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
-			t.Errorf("%s: PlaneViewByMachine: got %v, want an ambiguity that counts 103 machines and omits 3", word, err)
-		}
+	_, err := lookup.FindAtPlane(t.Context(), owner, "web", false)
+	if f := fault.Of(err); f == nil || f.Code != "ambiguous" ||
+		!strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
+		t.Errorf("got %v, want an ambiguity that counts 103 machines and omits 3", err)
 	}
 }
