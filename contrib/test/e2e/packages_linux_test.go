@@ -123,6 +123,7 @@ ln -s ../lib/fleet/fleet %[1]s/bin/
 sed s,/usr/bin,%[1]s/bin, planed.service >/etc/systemd/system/planed.service
 `, prefix)+addPlaneAccount)
 	s.begin()
+	s.as("dana", "fleet mux stop") // its socket has a path that today's fleet does not know, so it would idle for ten minutes
 }
 
 // checkUpgraded checks that the new plane runs, and that the new fleet updates the old agent.
@@ -135,7 +136,7 @@ systemctl daemon-reload
 systemctl reenable planed`)
 
 	s.as("dana", `export FLEET_UPDATES=never
-fleet mux start # a command at a terminal does this by itself, which ends the released fleet-host
+fleet mux start
 fleet exec box -- true 2>&1 | grep 'fleet update'`)
 	if shown := s.as("dana", "fleet show box --json"); !strings.Contains(shown, released.First.Name()) {
 		s.t.Fatalf("want the released agent at the new plane, got %s", shown)
