@@ -214,12 +214,12 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 // collectsGrowingFile keeps a copy of a file on the machine kiosk up to date.
 func (w *world) collectsGrowingFile() {
 	for _, saved := range []string{"for 1 file", "received 5 bytes for 1 file"} {
-		w.must("fleet", "run", "kiosk", "--", "sh", "-c", `[ -e log ] || yes | head -c 10000 >log; echo more >>log`)
-		if r := w.run("fleet", "run", "kiosk", "--fetch", "log", "--to", w.dir+"/collected", "--only-new"); r.exit != 0 || !strings.Contains(r.err, saved) {
+		w.must("fleet", "run", "kiosk", "--", "sh", "-c", `[ -e readings ] || yes | head -c 10000 >readings; echo more >>readings`)
+		if r := w.run("fleet", "run", "kiosk", "--fetch", "readings", "--to", w.dir+"/collected", "--only-new"); r.exit != 0 || !strings.Contains(r.err, saved) {
 			w.t.Errorf("got %s, want %q", r, saved)
 		}
 	}
-	w.wantFile("collected/kiosk/log", strings.Repeat("y\n", 5000)+"more\nmore\n")
+	w.wantFile("collected/kiosk/readings", strings.Repeat("y\n", 5000)+"more\nmore\n")
 }
 
 // withoutPost returns a stand-in for a store that has no POST policies. It passes all other requests on, unless it is stalled.
