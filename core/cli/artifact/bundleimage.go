@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/invocation/factory"
-	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -59,21 +58,4 @@ func registerImageJoinToken(ctx context.Context, client *planeclient.Client, nam
 	token := secret.New(wire.JoinTokenPrefix)
 	err = client.AddImageToken(ctx, wire.ImageTokenRequest{TokenDigest: token.Digest().Hex(), ImageName: name, ImagePublicKey: string(public.PublicSigningKey)})
 	return []byte(wire.JoinTokenAsGate(token.Reveal()).FileContent()), err
-}
-
-// fetchGateTokenFile fetches the gate token, and returns it in its file format.
-//
-// The plane reveals the token only when admitting a machine, so that the audit log names the user and --require-touch
-// applies. fetchGateTokenFile therefore admits a dummy machine with a credential that nobody has, and deletes it again.
-func fetchGateTokenFile(ctx context.Context, plane keyring.TouchAdmitter) ([]byte, error) {
-	unknown := secret.New("").Digest().Hex()
-	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown,
-		MachineName: "gate-token-for-image", AdmissionExpiresS: 1})
-	if err != nil {
-		return nil, err
-	}
-	if _, err := plane.Delete(ctx, answer.Machine); err != nil || answer.GateToken == nil {
-		return nil, err
-	}
-	return fmt.Appendf(nil, "%d %s\n", answer.GateToken.Version, answer.GateToken.Value), answer.GateToken.Check()
 }

@@ -54,6 +54,7 @@ func newServer(t *testing.T) *fakeServer {
 }
 
 func (s *fakeServer) encrypt(recipient string) []byte {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	to, err := age.ParseX25519Recipient(recipient)
 	must(s.t, err)
 	var file bytes.Buffer
