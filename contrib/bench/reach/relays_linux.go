@@ -27,7 +27,7 @@ func relays(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	jump, err := b.lab.Host(ctx, lab.HostSpec{Name: "jump"})
+	jump, err := b.lab.Host(ctx, lab.HostSpec{Name: "jump", Accounts: []lab.Account{{Name: "dana"}}})
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func relays(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	if out, err := box.Exec(ctx, "dana", "sh", "-c",
-		"cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >/dev/null 2>&1"); err != nil {
+		"cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >log 2>&1 || { cat log; exit 1; }"); err != nil {
 		return fmt.Errorf("ssh -R: %w: %s", err, out)
 	}
 	defer b.do("fleet", "mux", "stop")
