@@ -17,12 +17,12 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 )
 
-// moveAway puts a host so far away that 10 MB/s fill a window, and limits what the scenes cost.
+// moveAway puts a host so far away that 7 MB/s fill a window, on a link that is fast enough for further connections.
 func (w *world) moveAway(h *lab.Host) {
 	link, err := h.NewLink(w.t.Context())
 	w.check(err)
 	w.t.Cleanup(func() { link.Close() })
-	w.check(link.Set(w.t.Context(), lab.Distance{RoundTrip: 200 * time.Millisecond, BytesPerSecond: 16e6, Queue: time.Second}))
+	w.check(link.Set(w.t.Context(), lab.Distance{RoundTrip: 300 * time.Millisecond, BytesPerSecond: 24e6, Queue: time.Second}))
 }
 
 // playWithLanes plays scenes whose streams have moved to lanes. The first route also gets those that depend only on the ends.

@@ -19,18 +19,26 @@ const dialTimeout = time.Minute
 // step says when and how a stream grows. A stream grows only while it comes close to a window. If the link limits it, lanes would
 // only lengthen the queue in which keystrokes wait.
 type step struct {
-	windows     float64 // the speed from which a stream with lanes takes this step, in channel windows per round trip
-	connections []int   // of each lane; see Route.Dial
+	from        speed // what a stream with lanes must reach
+	connections []int // of each lane; see Route.Dial
 }
 
-// nearWindow is the speed from which a stream without lanes takes any step, in channel windows per round trip.
+// speed is in channel windows per round trip.
+type speed struct {
+	steady float64 // of the slower of the last two windows, because buffers can swallow or hold one
+	burst  float64 // of the last window
+}
+
+// nearWindow is the steady speed that every step needs.
 const nearWindow = 0.7
 
 // steps are tried in this order, each once, until the stream has maxLanes.
 var steps = []step{
-	{nearWindow, []int{0, 0, 0, 0}},
-	{0.85, []int{1, 2, 3, 4, 1, 2, 3, 4}},           // a TCP send buffer has at most 4 MiB by default, and often fills only half
-	{3 * nearWindow, []int{0, 0, 0, 0, 0, 0, 0, 0}}, // for kernels with larger buffers
+	{speed{}, []int{0, 0, 0, 0}},
+	// A default TCP send buffer carries about 1.4 windows, in bursts at the link's speed. If the link is not much faster than that,
+	// new connections are slower for many seconds: they leave slow start early, and the slowest lane sets the pace.
+	{speed{burst: 2.1}, []int{1, 2, 3, 4, 1, 2, 3, 4}},
+	{speed{steady: 2.1}, []int{0, 0, 0, 0, 0, 0, 0, 0}}, // for kernels with larger buffers
 }
 
 // Route is how a client opens lanes.
@@ -63,22 +71,29 @@ type meter struct {
 	bytes    int
 	began    time.Time
 	previous time.Duration
+	toSkip   int // windows
 }
 
-// add returns the speed in windows per round trip whenever a window is complete, and otherwise 0. It judges by the slower of
-// two windows, because buffers can swallow or hold one.
-func (m *meter) add(bytes int, roundTrip time.Duration) float64 {
+// settlingWindows is how many windows to ignore after lanes join, because their empty buffers inflate the speed.
+const settlingWindows = 3
+
+// add returns the speed whenever a window is complete, and otherwise zero.
+func (m *meter) add(bytes int, roundTrip time.Duration) speed {
 	if m.began.IsZero() {
-		*m = meter{began: time.Now(), previous: time.Hour}
+		m.began, m.previous = time.Now(), time.Hour
 	}
 	if m.bytes += bytes; m.bytes < ChannelWindow {
-		return 0
+		return speed{}
 	}
 
 	took := time.Since(m.began)
 	slower := max(took, m.previous)
-	*m = meter{bytes: m.bytes - ChannelWindow, began: time.Now(), previous: took}
-	return roundTrip.Seconds() / slower.Seconds()
+	m.bytes, m.began, m.previous = m.bytes-ChannelWindow, time.Now(), took
+	if m.toSkip > 0 {
+		m.toSkip--
+		return speed{}
+	}
+	return speed{steady: roundTrip.Seconds() / slower.Seconds(), burst: roundTrip.Seconds() / took.Seconds()}
 }
 
 func (c *Conn) observeWire(bytes int) {
@@ -100,9 +115,12 @@ func (c *Conn) ObserveProgress(bytes int) {
 }
 
 // growIfFast starts the next step if it is due. The caller holds the mutex.
-func (c *Conn) growIfFast(windows float64) {
+func (c *Conn) growIfFast(now speed) {
 	g := c.grower
-	if g.isBusy || g.nextStep == len(steps) || windows < nearWindow || (len(c.sets) > 1 && windows < steps[g.nextStep].windows) {
+	if g.isBusy || g.nextStep == len(steps) || now.steady < nearWindow {
+		return
+	}
+	if from := steps[g.nextStep].from; len(c.sets) > 1 && (now.steady < from.steady || now.burst < from.burst) {
 		return
 	}
 
@@ -114,6 +132,9 @@ func (c *Conn) growIfFast(windows float64) {
 
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if err == nil {
+			g.wire.toSkip = settlingWindows
+		}
 		g.isBusy = c.isInDoubt || errors.Is(err, ErrRefused) || len(c.sets[len(c.sets)-1]) == maxLanes
 	}()
 }

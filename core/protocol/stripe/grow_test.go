@@ -19,19 +19,27 @@ func (joinedLane) Read(p []byte) (int, error) { return bytes.NewReader([]byte{an
 
 func TestStreamGrowsOnlyWhileWindowsLimitIt(t *testing.T) { // R32
 	const roundTrip = 100 * time.Millisecond
+	const defaultBuffer = 44 << 16
 	own, further := []int{0, 0, 0, 0}, []int{1, 1, 2, 2, 3, 3, 4, 4}
 	for _, c := range []struct {
 		name      string
 		mbit, mib int
+		buffer    int // the most bytes in a round trip, or 0
+		swallowed int // the bytes that pass at once when the first lanes have joined
 		refuses   func(connection int) bool
 		want      []int // the connections that are dialed, sorted
 	}{
 		{name: "short", mbit: 1000, mib: 3},
 		{name: "slow link", mbit: 100, mib: 100},
 		{name: "nearly one window", mbit: 130, mib: 100, want: own},
+		{name: "link that one connection fills", mbit: 200, mib: 100, want: own},
+		{name: "link with little room", mbit: 330, mib: 100, buffer: defaultBuffer, want: own},
+		{name: "link with enough room", mbit: 380, mib: 100, buffer: defaultBuffer, want: slices.Concat(own, further)},
+		{name: "buffers of new lanes are not a burst", mbit: 200, mib: 100, swallowed: 2 * ChannelWindow, want: own},
 		{name: "fast link", mbit: 1000, mib: 100, want: slices.Concat(own, further)},
+		{name: "fast link in bursts", mbit: 1000, mib: 100, buffer: defaultBuffer, want: slices.Concat(own, further)},
 		{name: "tunnel", mbit: 130, mib: 100, refuses: func(n int) bool { return n == 0 }, want: slices.Concat(own, further)},
-		{name: "refused login", mbit: 200, mib: 100, refuses: func(n int) bool { return n > 0 }, want: slices.Concat(own, []int{1})},
+		{name: "refused login", mbit: 1000, mib: 100, buffer: defaultBuffer, refuses: func(n int) bool { return n > 0 }, want: slices.Concat(own, []int{1})},
 		{name: "large kernel buffers", mbit: 600, mib: 100, refuses: func(n int) bool { return n > 0 }, want: slices.Concat(own, own, own, []int{1})},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -57,8 +65,15 @@ func TestStreamGrowsOnlyWhileWindowsLimitIt(t *testing.T) { // R32
 				stream.GrowAsNeeded(route)
 
 				const piece = 64 << 10
-				for range c.mib << 20 / piece {
+				swallowed, began := c.swallowed, time.Now()
+				for sent := 0; sent < c.mib<<20; sent += piece {
+					if c.buffer > 0 {
+						time.Sleep(time.Until(began.Add(time.Duration(sent/c.buffer) * roundTrip)))
+					}
 					time.Sleep(piece * 8 * time.Microsecond / time.Duration(c.mbit))
+					for ; swallowed > 0 && stream.Lanes() > 1; swallowed -= piece {
+						stream.observeWire(piece)
+					}
 					stream.observeWire(piece)
 				}
 				synctest.Wait()
