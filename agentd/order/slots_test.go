@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/flushtest"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -21,6 +22,7 @@ func alwaysUseSlots(t *testing.T) {
 }
 
 func TestSlotsSurviveEverySchedule(t *testing.T) { // R38
+	tier.Slow(t)
 	alwaysUseSlots(t)
 	TestEveryOrderEndsInOneState(t)
 	TestHostilePlaneCannotRepeatOrForge(t)
@@ -48,6 +50,7 @@ func runOrder(t *testing.T, w *world, j *Journal, id string) {
 
 // This also covers the time after the journal has begun to forget one order for each new one.
 func TestOrderCostsTheSameInLargeJournal(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
 	file := &countingFile{world: w}
@@ -83,6 +86,7 @@ func TestReleasedAgentSeesEverySlot(t *testing.T) { // R38
 }
 
 func TestFlippedBitLosesNoSlot(t *testing.T) { // R38
+	tier.Slow(t)
 	alwaysUseSlots(t)
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
