@@ -9,12 +9,14 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // moveAway puts a host so far away that 7 MB/s fill a window, on a link that is fast enough for further connections.
@@ -27,6 +29,9 @@ func (w *world) moveAway(h *lab.Host) {
 
 // playWithLanes plays scenes whose streams have moved to lanes. The first route also gets those that depend only on the ends.
 func (s *stage) playWithLanes() {
+	if !slices.Contains([]string{"mux", "bridge", "relay", "sudo"}, s.route.name) { // the others are variants of these
+		tier.BeforeRelease(s.t)
+	}
 	if !s.route.noMux { // the distance is measured at the login
 		s.must("fleet", "mux", "stop")
 		s.must("fleet", "mux", "start")

@@ -8,10 +8,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // TestOneCommandServesTwoCustomers has kiosk-1 and the new kiosk-3 at customer a, and kiosk-2 at customer b.
 func TestOneCommandServesTwoCustomers(t *testing.T) { // R51, R53
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	use, _ := w.startDepot()

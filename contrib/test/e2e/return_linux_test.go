@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -44,6 +45,7 @@ func (w *world) orderThat(batch, what string, is func(wire.OrderRecord) bool) (f
 }
 
 func TestRebootKeepsItsSlotOnHosts(t *testing.T) { // R42
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	hosts := map[string]*lab.Host{}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -140,6 +141,7 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 
 // TestRestoreOutlivesTheOnlyCurrentComputer loses dana's computer with the server, so that only a machine knows her last change (R54).
 func TestRestoreOutlivesTheOnlyCurrentComputer(t *testing.T) {
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	kiosk := w.host(lab.HostSpec{Name: "kiosk"})

@@ -64,6 +64,7 @@ func (w *world) admitsAgain() {
 
 // TestFirstBackupBringsTeamBack follows "Without a backup" in docs/guides/backup.md (R54, R57).
 func TestFirstBackupBringsTeamBack(t *testing.T) {
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	shop := w.host(lab.HostSpec{Name: "shop", Accounts: []lab.Account{{Name: "dana"}, {Name: "sam"}}})

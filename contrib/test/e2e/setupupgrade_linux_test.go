@@ -13,6 +13,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 )
 
@@ -145,6 +146,7 @@ func (w *world) joinBehindFirewall(h *lab.Host, name string) {
 }
 
 func (w *world) checkOnlyPort443(server, kiosk *lab.Host) { // R50
+	tier.BeforeRelease(w.t)
 	w.joinThroughPort443(server, kiosk)
 	w.shows("tea 3", "run", "kiosk", "--release", "prices=v1", "--file", w.saveScript("prices.txt", "tea 3"), "--", "cat", "prices.txt")
 
