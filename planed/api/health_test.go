@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,10 +17,10 @@ import (
 type pinged struct {
 	store.Store
 	err   error
-	pings int
+	pings atomic.Int64
 }
 
-func (p *pinged) Ping(context.Context) error { p.pings++; return p.err }
+func (p *pinged) Ping(context.Context) error { p.pings.Add(1); return p.err }
 
 func (p *pinged) MachineStats(context.Context, store.Selection, string) (store.MachineStats, error) {
 	return store.MachineStats{}, p.err
@@ -40,8 +41,8 @@ func TestHealthFollowsDatabase(t *testing.T) {
 		db.err = step.err
 		w.clock.Advance(pingInterval)
 		for range 3 {
-			if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != step.status || db.pings != i+1 {
-				t.Fatalf("step %d: status %d after %d pings", i, rec.Code, db.pings)
+			if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != step.status || db.pings.Load() != int64(i+1) {
+				t.Fatalf("step %d: status %d after %d pings", i, rec.Code, db.pings.Load())
 			}
 		}
 
@@ -60,6 +61,6 @@ func TestHealthFollowsDatabase(t *testing.T) {
 				t.Errorf("step %d: reports %q: got %v, want %v", i, series, got, !isDown)
 			}
 		}
-		db.pings = i + 1 // a scrape pings too
+		db.pings.Store(int64(i + 1)) // a scrape pings too
 	}
 }
