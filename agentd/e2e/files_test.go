@@ -119,6 +119,7 @@ func TestFileCommands(t *testing.T) {
 
 // A large directory is listed completely, and the agent's memory does not grow with it.
 func TestListLargeDirectory(t *testing.T) {
+	tier.BeforeRelease(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -160,6 +161,7 @@ func TestWatchEndsWhenAgentExits(t *testing.T) {
 // Either all events arrive, or an overflow is reported and the client gets the whole
 // directory again.
 func TestHundredThousandConcurrentChanges(t *testing.T) { // R35
+	tier.BeforeRelease(t)
 	m, _, _ := installed(t)
 	m.start()
 	const n = 100_000

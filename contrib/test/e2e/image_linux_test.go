@@ -318,6 +318,7 @@ func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 
 // TestBootedImageGivesNewKeysAndApprovalWaits moves a disk that has booted to other hardware, which is off when it is approved.
 func TestBootedImageGivesNewKeysAndApprovalWaits(t *testing.T) { // R7
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newImageWorld(t)
 	h := w.boot(w.flash("k1", "SN-1"))

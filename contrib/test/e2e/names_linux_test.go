@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )
@@ -61,6 +62,9 @@ func TestNameMeansItsNewMachine(t *testing.T) { // R56
 	t.Parallel()
 	for _, route := range []string{"ssh", "relay"} {
 		t.Run(route, func(t *testing.T) {
+			if route == "relay" {
+				tier.BeforeRelease(t)
+			}
 			t.Parallel()
 			w := newNamesWorld(t, route == "ssh")
 			w.wantAccount("at first", "first")

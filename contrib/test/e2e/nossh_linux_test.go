@@ -63,6 +63,7 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 }
 
 func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.startTeam()

@@ -8,13 +8,19 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestRepairWorksOnBrokenDisk(t *testing.T) { // R29, R34
 	t.Parallel()
 	for _, manager := range []string{"systemd", "plain"} { // with plain, the runtime directory is on the broken disk too
-		t.Run(manager, func(t *testing.T) { repairBrokenDisk(t, manager) })
+		t.Run(manager, func(t *testing.T) {
+			if manager == "systemd" {
+				tier.BeforeRelease(t)
+			}
+			repairBrokenDisk(t, manager)
+		})
 	}
 }
 

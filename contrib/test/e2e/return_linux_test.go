@@ -146,6 +146,7 @@ func (w *world) signalledAccount(h *lab.Host) string {
 }
 
 func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h, names := w.installAccounts(2)

@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -67,6 +68,9 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 
 	for _, s := range serviceScopes[:2] { // root changes its own files, as in user scope
 		t.Run(s.name, func(t *testing.T) {
+			if s.scope == "user" {
+				tier.BeforeRelease(t)
+			}
 			t.Parallel()
 			w := newWorld(t)
 			h := w.host(lab.HostSpec{})

@@ -345,6 +345,7 @@ func TestRestoreFromBeforeMoves(t *testing.T) {
 
 // TestRestoreReplacesMachineLostWithServer takes the restore's whole wait, because only silence shows that the machine is lost.
 func TestRestoreReplacesMachineLostWithServer(t *testing.T) {
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	server := w.freshServer(lab.HostSpec{})

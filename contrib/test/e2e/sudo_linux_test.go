@@ -17,6 +17,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // sudoPassword has spaces at its ends, which must not be trimmed.
@@ -69,6 +70,7 @@ type sudoTeam struct {
 }
 
 func TestTwoAdministratorsWorkThroughSudo(t *testing.T) { // R1, R5
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	mo := w.newComputer("mo")
@@ -203,6 +205,7 @@ func (team sudoTeam) secondListsActivity() {
 }
 
 func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.sudoHost(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "mo"}}}, "requiretty")

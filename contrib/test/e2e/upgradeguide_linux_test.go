@@ -9,12 +9,14 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 )
 
 // TestUpgradeGuideWorksOnFleetInUse builds a fleet with the latest release, and follows docs/guides/upgrading.md. The plane
 // has moved, the agent of "archive" is disabled, and shells are open on "box" over SSH and on "desk" through the depot.
 func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
+	tier.BeforeRelease(t)
 	t.Parallel()
 	lab.Need(t)
 	oldBin := released.Latest.Need(t).Bin

@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // buildTemplate copies the template of a service manager into a module of its own in $1, and builds it.
@@ -34,6 +35,7 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 	w.must("fleet", "plugin", "test", acme, "--host", "dana@"+h.Addr(), "-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(h))
 
 	t.Run("a plugin that starts nothing", func(t *testing.T) {
+		tier.BeforeRelease(t)
 		w := w.as(t)
 		w.vendor("bad", "fleet-service-bad-idle", "fleet-service-bad-fails")
 		if r := w.fails(1, "2 of", "plugin", "test", w.dir+"/fleet-service-bad-idle"); !strings.Contains(r.out, "Start does nothing") ||

@@ -13,9 +13,11 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newBuildWorld(t, "daily", "weekly")
 	w.buildPatcher()

@@ -12,6 +12,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/damage"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -57,6 +58,9 @@ func TestDamagedFileLosesNoMachine(t *testing.T) { // R20, R37, R38
 	t.Parallel()
 	for how := range damage.Kinds {
 		t.Run(how, func(t *testing.T) {
+			if how == "cut" || how == "empty" {
+				tier.BeforeRelease(t)
+			}
 			t.Parallel()
 			testDamagedFiles(t, how)
 		})

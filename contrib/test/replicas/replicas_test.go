@@ -21,6 +21,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -169,6 +170,7 @@ func TestPlaneWorksWhileOneReplicaFails(t *testing.T) { // R19, R38
 }
 
 func TestRollingUpgradeToLaterSchema(t *testing.T) {
+	tier.BeforeRelease(t)
 	slow(t)
 	w := newWorld(t, pgtest.NewDatabase(t), longIntervalFlag)
 	migrations := must(filepath.Abs("../../../planed/store/postgres/migrations"))
