@@ -11,7 +11,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -57,10 +56,6 @@ func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 }
 
 func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
-	if release == released.Second {
-		tier.BeforeRelease(t)
-	}
-
 	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, release.Need(t).Bin)

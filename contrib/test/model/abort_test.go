@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -63,6 +64,7 @@ func (g *moveRun) returnsInTime(b *box) bool {
 // TestAbortCutsMachineOffOnlyBriefly aborts each move between a machine's switch and its next check-in, which random schedules
 // seldom do. One of the URLs, or both, then fail for a while, so that the machine backs off.
 func TestAbortCutsMachineOffOnlyBriefly(t *testing.T) { // R26
+	tier.BeforeRelease(t)
 	base := memory(t)
 	runFewer(t)
 	rapid.Check(t, func(r *rapid.T) { schedule(t, r, base, newMovingWorld, runAbort) })

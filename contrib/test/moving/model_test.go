@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -151,6 +152,7 @@ func (m *rotations) chooseAway(step string) {
 // machines are away all the time, and the others at random steps. Every second one uses mutual TLS. In the end, each must
 // have the latest URL and roots. FLEET_MODEL_SEED chooses another sequence.
 func TestMachinesReturnAfterAnyRotations(t *testing.T) { // R26, R27
+	tier.BeforeRelease(t)
 	t.Parallel()
 	steps := []string{"aborted url", "gate", "aborted root", "root", "aborted system", "system", "aborted gate", "root", "renew", "url"}
 	seed, _ := strconv.ParseUint(os.Getenv("FLEET_MODEL_SEED"), 10, 64)

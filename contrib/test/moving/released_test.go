@@ -16,7 +16,6 @@ import (
 	"filippo.io/age"
 
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -68,10 +67,6 @@ func TestOrdersSurviveChangeOfVersion(t *testing.T) { // R38
 }
 
 func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
-	if release == released.Second {
-		tier.BeforeRelease(t)
-	}
-
 	oldAgent, newAgent := withoutBlockers(t, release.Need(t).AgentDir), withoutBlockers(t, bin)
 	oldPlane := released.Latest.Need(t).Planed()
 	w := newWorldOf(t, oldPlane, oldAgent)

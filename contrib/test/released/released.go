@@ -3,7 +3,7 @@
 //
 // # Use
 //
-// CI builds the two oldest releases and the latest in `~/.cache/fleet-tests`, and runs them alongside the current
+// CI builds the oldest and the latest release in `~/.cache/fleet-tests`, and runs them alongside the current
 // programs. It also checks compatibility with fixtures that each release wrote.
 //
 // Tests that mix versions of `fleet`, `planed` or `depotd` use `released.Latest`. Older releases supply stored data,
@@ -127,12 +127,12 @@ func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
 // Need returns the programs of the release, and builds them if this computer has not done so yet. It skips the test
 // outside the integration suite, and if the history of this clone does not contain the release.
 //
-// CI builds the oldest release, the oldest that has orders, and the latest. Only make test-releases builds the others. Other
-// runs check those against the fixtures in testdata, so that a new release adds no time to CI.
+// CI builds the oldest and the latest release. Only make test-releases builds the others, so that a new release adds no
+// time to CI. Other runs open only the fixtures that those releases wrote, which do not include PostgreSQL.
 func (r Release) Need(t testing.TB) Programs {
 	t.Helper()
 	tier.Slow(t)
-	if r != First && r != Second && r != Latest {
+	if r != First && r != Latest {
 		tier.BeforeRelease(t)
 	}
 

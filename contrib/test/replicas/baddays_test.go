@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/pgtest"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -97,6 +98,7 @@ func TestLossOfSynchronousStandbyMakesNoMachineAbsent(t *testing.T) { // R19
 }
 
 func TestFailoverToStreamingStandby(t *testing.T) {
+	tier.BeforeRelease(t)
 	slow(t)
 	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), longIntervalFlag)
 	standby := must(w.db.Server.Standby())
@@ -164,6 +166,7 @@ func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 }
 
 func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {
+	tier.BeforeRelease(t)
 	slow(t)
 	w := newWorld(t, pgtest.NewDatabase(t), longIntervalFlag)
 	tr := w.startTraffic()
