@@ -1,23 +1,22 @@
-package reach
+package stdin
 
 import (
-	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
-// isFedByPipeline reports whether another command of a shell's pipeline writes to a pipe, as opposed to a program that
+// IsFedByPipeline reports whether another command of a shell's pipeline writes to a pipe, as opposed to a program that
 // started this process. A shell closes both ends of the pipe, whereas a CI runner keeps the writing end.
 //
 // Without /proc, as on macOS, every pipe counts, because refusing an idle pipe is safer than dropping input.
-func isFedByPipeline(input *os.File) bool {
-	if info, err := input.Stat(); err == nil && info.Mode()&fs.ModeSocket != 0 {
+func IsFedByPipeline(fd int) bool {
+	var st syscall.Stat_t
+	if syscall.Fstat(fd, &st) == nil && st.Mode&syscall.S_IFMT == syscall.S_IFSOCK {
 		return false
 	}
-	pipe, err := os.Readlink(fmt.Sprint("/proc/self/fd/", input.Fd()))
+	pipe, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
 	if err != nil || !strings.HasPrefix(pipe, "pipe:") { // somebody made a named pipe in order to write to it
 		return true
 	}
@@ -38,7 +37,7 @@ func pipeEndsOf(pid, pipe string) (reads, writes bool, err error) {
 	dir := "/proc/" + pid + "/fd"
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
-		if target, _ := os.Readlink(filepath.Join(dir, entry.Name())); target != pipe {
+		if target, _ := os.Readlink(dir + "/" + entry.Name()); target != pipe {
 			continue
 		}
 		if link, err := entry.Info(); err == nil { // the link's mode is the descriptor's access mode
