@@ -8,11 +8,20 @@ import (
 // A session with Config.HangUpOnDisconnect serves a program such as rsync, which cannot return to it. When its client is gone for
 // good, the session host does what sshd does after a lost connection: it closes the command's input and output. The
 // client is gone for good if it says so when it leaves, or if no client has been attached for reconnectWindow.
+//
+// With Config.EndInputOnDisconnect, the session host closes only the input, and reports that with the exit status.
+
+// takeoverWindow is how long such an input stays open after its client has left. If that client was a mux that is stopping,
+// the user's own process takes over.
+const takeoverWindow = 10 * time.Second
 
 // startHangUpTimer starts the time in which a client must attach. The caller holds the mutex.
 func (s *session) startHangUpTimer(timeout time.Duration) {
 	s.stopHangUpTimer()
-	if s.cfg.HangUpOnDisconnect && s.cmd != nil && s.exit == nil && s.attachedCountLocked() == 0 {
+	if s.cfg.EndInputOnDisconnect {
+		timeout = max(timeout, takeoverWindow)
+	}
+	if (s.cfg.HangUpOnDisconnect || s.cfg.EndInputOnDisconnect) && s.cmd != nil && s.exit == nil && s.attachedCountLocked() == 0 {
 		s.hangUpTimer = time.AfterFunc(timeout, s.hangUpIfUnattached)
 	}
 }
@@ -35,15 +44,22 @@ func (c *conn) reconnectTimeout() time.Duration {
 
 func (s *session) hangUpIfUnattached() {
 	s.mu.Lock()
-	wanted := s.exit == nil && s.attachedCountLocked() == 0
-	s.hungUp = s.hungUp || wanted
+	isAbandoned := s.exit == nil && s.attachedCountLocked() == 0
+	hangsUp := isAbandoned && s.cfg.HangUpOnDisconnect
+	cutsInput := isAbandoned && s.cfg.EndInputOnDisconnect && !s.input.hasEnded()
+	s.hungUp = s.hungUp || hangsUp
 	s.mu.Unlock()
-	if !wanted {
-		return
+
+	if cutsInput {
+		s.isInputCut.Store(true)
 	}
-	s.input.close()
-	s.cmd.closeOutputs()
-	s.spool.AllowDropping() // a pump may be waiting for room
+	if hangsUp || cutsInput {
+		s.input.close()
+	}
+	if hangsUp {
+		s.cmd.closeOutputs()
+		s.spool.AllowDropping() // a pump may be waiting for room
+	}
 }
 
 // closeOrDiscardOutputs closes the command's outputs. `inherited` says that a background process may still write to them.

@@ -1,11 +1,14 @@
 package shim
 
 import (
+	"math"
 	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // commandInput stands for the standard input of a command.
@@ -72,6 +75,65 @@ func TestSessionHangsUpThreeMinutesAfterItsLastClient(t *testing.T) {
 				synctest.Wait()
 				if _, err := stdout.Stat(); err == nil || !stdin.closed.Load() {
 					t.Errorf("the input is closed: %t; the output: %v", stdin.closed.Load(), err)
+				}
+			})
+		})
+	}
+}
+
+func TestIdleInputEndsWithItsClient(t *testing.T) { // R34
+	const never = 24 * time.Hour
+	leave := frame.AppendOffset(nil, frame.Ack, math.MaxInt64)
+
+	for _, row := range []struct {
+		name       string
+		lastFrames []byte
+		isReplaced bool // another process takes over five seconds later
+		isComplete bool // the client has sent all of its input
+		after      time.Duration
+	}{
+		{name: "the client is lost", after: 3 * time.Minute},
+		{name: "the client leaves", lastFrames: leave, after: 10 * time.Second},
+		{name: "fleet takes over from its mux", lastFrames: leave, isReplaced: true, after: never},
+		{name: "the command has yet to read the end", isComplete: true, after: never},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				stdin := new(commandInput)
+				stdout, err := os.Open(os.DevNull)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer stdout.Close()
+				s := newLimitedTestSession(t, dir)
+				s.cfg.EndInputOnDisconnect = true
+				s.adoptCommand(&command{job: &job{}, stdin: stdin, outputs: []*os.File{stdout}})
+
+				nc, _ := s.attachWith(t, frame.AttachRequest{ClientID: "exec", InputWriterID: "exec"})
+				s.input.writers["exec"].receivedEOF = row.isComplete
+				nc.Write(row.lastFrames)
+				nc.Close()
+				if row.isReplaced {
+					time.Sleep(5 * time.Second)
+					nc, r := s.attach(t, "exec")
+					defer nc.Close()
+					go keepUp(nc, r)
+				}
+
+				time.Sleep(row.after - time.Second)
+				synctest.Wait()
+				if stdin.closed.Load() || s.isInputCut.Load() {
+					t.Fatal("the input ended too early")
+				}
+				if row.after == never {
+					return
+				}
+
+				time.Sleep(time.Second)
+				synctest.Wait()
+				if _, err := stdout.Stat(); err != nil || !stdin.closed.Load() || !s.isInputCut.Load() {
+					t.Errorf("input closed: %t, reported: %t, output: %v; want only the input closed", stdin.closed.Load(), s.isInputCut.Load(), err)
 				}
 			})
 		})

@@ -98,8 +98,9 @@ type StreamFlags uint8
 const (
 	StdinTerminal StreamFlags = 1 << iota
 	StderrTerminal
-	StdinPending // standard input has data, or is an open pipe
+	StdinPending // standard input has data, or is a pipeline that may still produce some
 	HasTerminal  // fleet has a controlling terminal
+	StdinIdle    // standard input is an empty pipe or socket of the program that started fleet
 )
 
 // ClientStreams returns r.Streams.

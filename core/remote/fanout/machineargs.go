@@ -27,7 +27,12 @@ func IsMachineSet(word string) bool {
 
 // NamesOneMachine reports whether the arguments name one machine, nothing else selects machines, and the result is not a list.
 func NamesOneMachine(c *command.Call) bool {
-	return len(c.Args) == 1 && !IsMachineSet(c.Args[0]) && c.FirstGivenFlag(SelectionFlags()) == "" && !c.PrintsOneMachineAsList()
+	return HasOneMachineName(c) && !c.PrintsOneMachineAsList()
+}
+
+// HasOneMachineName is like NamesOneMachine, but ignores the output format.
+func HasOneMachineName(c *command.Call) bool {
+	return len(c.Args) == 1 && !IsMachineSet(c.Args[0]) && c.FirstGivenFlag(SelectionFlags()) == ""
 }
 
 // MachineArgs holds the MACHINE arguments, grouped by how they find machines.
