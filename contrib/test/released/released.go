@@ -50,6 +50,7 @@ var All = []Release{
 	{Commit: "9467dc212c22ba800f5d317ea3de8001e04a7172", Version: "0.1.0-3281-g9467dc212"},
 	{Commit: "31ac9a2bad75fe17e0ebee18e38b71e4ab230ad8", Version: "0.1.0-3466-g31ac9a2ba"},
 	{Commit: "0363916ce0e1711ca7c7c4f2ad6e9d7f13176a27", Version: "0.1.0-3559-g0363916ce"},
+	{Commit: "3654ed15f72f912158ba0f2aaa804810fc1443f2", Version: "0.1.0-3752-g3654ed15f"},
 }
 
 var (
