@@ -56,6 +56,24 @@ func (r Resolver) absPath(name string) (string, error) {
 	return filepath.Join(r.UserEnv.Dir, name), nil
 }
 
+// makePathsAbsolute resolves the file names in c, because the mux has another working directory.
+func (r Resolver) makePathsAbsolute(c *Config) (err error) {
+	agent := []string{c.IdentityAgent}
+	for _, names := range [][]string{agent, c.IdentityFiles, c.CertificateFiles, c.UserKnownHostsFiles, c.GlobalKnownHostsFiles, c.RevokedHostKeys} {
+		for i, name := range names {
+			if name == "" || filepath.IsAbs(name) {
+				continue
+			}
+			if names[i], err = r.absPath(name); err != nil {
+				return err
+			}
+		}
+	}
+
+	c.IdentityAgent = agent[0]
+	return nil
+}
+
 // findSSH returns the path of ssh. As in os/exec, it is an error if ssh is found through a relative
 // directory in PATH.
 func (r Resolver) findSSH() (string, error) {

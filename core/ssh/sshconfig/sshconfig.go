@@ -125,6 +125,10 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 		return nil, err
 	}
 
+	if err := r.makePathsAbsolute(c); err != nil {
+		return nil, err
+	}
+
 	for _, id := range f.IdentityFiles {
 		if path, err := c.expander.expandTilde(id); err == nil && !isNone(id) {
 			if path, err = r.absPath(path); err == nil {

@@ -120,6 +120,23 @@ Host jumpy
 	}
 }
 
+// The mux opens these files, and has another working directory.
+func TestRelativeFilesBecomeAbsolute(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	if err := os.WriteFile("config", []byte("IdentityFile keys/deploy\nUserKnownHostsFile hosts\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	c, err := resolver(dir).Resolve(t.Context(), "box", Flags{ConfigFile: "config"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := append(c.IdentityFiles, c.UserKnownHostsFiles...), []string{dir + "/keys/deploy", dir + "/hosts"}; !cmp.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestPlainDestinationNeedsNoSSH(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	r := resolver("/home/x")

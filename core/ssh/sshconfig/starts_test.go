@@ -93,7 +93,7 @@ func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if c.IdentityAgent != place+"/box" || c.IdentityFiles[0] != place+"/key" {
+		if at := filepath.Join(w.home, dir, place); c.IdentityAgent != at+"/box" || c.IdentityFiles[0] != at+"/key" {
 			t.Errorf("%s: Resolve: got %+v, want the agent and key in the user's directory", place, c)
 		}
 
