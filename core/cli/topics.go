@@ -49,7 +49,7 @@ These safeguards always apply:
     --except must match some machine.
   - An empty selection fails in commands that act or wait, such as exec, run,
     cp, drain and wait. Lists, and commands that converge on a state, succeed.
-  - Piped input is an error without -i or -n. A closed, empty pipe is fine.
+  - Piped input is an error without -i or -n. An empty pipe is fine.
   - Output that is cut, or that is saved with gaps, fails the command. In
     JSON, a gap shows as "output_missing" instead.
   - An install fails if the agent would not survive a logout.
@@ -66,7 +66,9 @@ inherit it.
     contains the exact bytes.
   - A timeout exits with 8 unless something else failed. An order that its
     machine kills at --timeout counts as failed.
-  - ls -o name prints no header.`},
+  - ls -o name prints no header.
+
+It also makes orders, --detach and selectors refuse any open pipe without -i or -n.`},
 	helpcodes.CodeTopic(),
 	helpcodes.SchemaTopic(),
 	{Name: "selectors", Summary: "how to name one machine, or select many", IndexRows: selectorFlagIndex, Text: `

@@ -231,6 +231,27 @@ func TestCommandIsRejoinedOnItsMachineWhateverNameMeansNow(t *testing.T) { // R5
 	}
 }
 
+func TestIdleInputStaysPassedOnAfterRejoin(t *testing.T) {
+	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	idle := os.NewFile(uintptr(ends[0]), "idle")
+	defer idle.Close()
+	defer syscall.Close(ends[1])
+
+	c := served(t, func(h *host) {
+		if got := h.req.ClientStreams() & (StdinIdle | StdinPending); got != StdinIdle {
+			t.Errorf("got stream flags %b, want an idle input", got)
+		}
+		h.expect(Go, 0)
+		h.say(Begin)
+	}, func(a *muxRun) { a.stdin = idle })
+	if c.done || !slices.Contains(c.hostArgs, "--"+RejoinIdleFlag) {
+		t.Errorf("got %+v, want to rejoin with an idle input", c)
+	}
+}
+
 func TestCommandIsRejoinedAtLastWrittenByte(t *testing.T) {
 	for name, c := range map[string]struct {
 		serve func(*host)
