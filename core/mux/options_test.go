@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 )
 
-// A mux updates agents in the background, which a cron job has not asked for.
-func TestOnlyCommandWithTerminalMayStartMux(t *testing.T) { // R4
+// The shared mux updates agents in the background, which a cron job has not asked for.
+func TestOnlyCommandWithTerminalStartsSharedMux(t *testing.T) { // R4
 	const childVariable = "FLEET_TEST_PRINT_OPTIONS"
 	if os.Getenv(childVariable) != "" {
 		printOptions(t)
@@ -45,7 +45,7 @@ func TestOnlyCommandWithTerminalMayStartMux(t *testing.T) { // R4
 		child.Stdin = tty
 		child.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: hasTerminal}
 		out, err := child.CombinedOutput()
-		if want := fmt.Sprintln("may start:", hasTerminal); err != nil || !strings.Contains(string(out), want) {
+		if want := fmt.Sprintln("shared:", hasTerminal, "script:", !hasTerminal); err != nil || !strings.Contains(string(out), want) {
 			t.Errorf("got %q (%v), want %q", out, err, want)
 		}
 	}
@@ -59,7 +59,7 @@ func printOptions(t *testing.T) {
 
 	run := factory.AdaptRun(func(_ context.Context, c *factory.Call) error {
 		o, err := OptionsOf(c)
-		fmt.Println("may start:", o.MayStartShared)
+		fmt.Println("shared:", o.MayStartShared, "script:", o.ScriptLink != "")
 		return err
 	})
 	app := command.App{Name: "fleet", GlobalFlags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "exec", Run: run}}}

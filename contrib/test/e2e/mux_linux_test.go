@@ -35,20 +35,28 @@ func (w *world) startMux() {
 // startMuxIn is like startMux, with the mux's socket in a new directory.
 func (w *world) startMuxIn(dir string) {
 	w.t.Helper()
+	w.allowMuxesIn(dir)
+	w.must("fleet", "mux", "start")
+}
+
+// allowMuxesIn lets the world's commands start muxes, with their sockets in a new directory.
+func (w *world) allowMuxesIn(dir string) {
+	w.t.Helper()
 	w.env = append(slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_MUX=1" }),
 		"XDG_RUNTIME_DIR="+dir)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		w.t.Fatal(err)
 	}
+	w.t.Cleanup(w.stopMuxes)
+}
 
-	w.must("fleet", "mux", "start")
-	w.t.Cleanup(func() {
-		m := w.mux()
-		w.must("fleet", "mux", "stop")
-		if m.PID > 0 {
-			w.ended(m.PID)
-		}
-	})
+func (w *world) stopMuxes() {
+	w.t.Helper()
+	m := w.mux()
+	w.must("fleet", "mux", "stop")
+	if m.PID > 0 {
+		w.ended(m.PID)
+	}
 }
 
 func (w *world) mux() wire.MuxStatus {
@@ -322,10 +330,11 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	}
 
 	w.must("fleet", "exec", "box", "--", "true")
-	if again := w.mux(); again.Running {
-		t.Errorf("a mux was started without a terminal: %+v", again)
+	if again := w.mux(); !again.ForScripts {
+		t.Errorf("want only a script's mux without a terminal, got %+v", again)
 	}
 
+	w.stopMuxes()
 	w.must("fleet", "mux", "start")
 	w.must("fleet", "exec", "box", "--", "true")
 

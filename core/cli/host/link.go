@@ -101,17 +101,8 @@ func connectionsByOtherRoutes(ctx context.Context, c *factory.Call, l localstate
 		return nil
 	}
 
-	s, err := mux.ConnectIfRunning(ctx, o)
-	if s == nil || err != nil {
-		return nil
-	}
-
-	a, err := s.CallWithoutReplacingMux(ctx, mux.Hello{Op: mux.OpStatus})
-	if err != nil {
-		return nil
-	}
-
-	return slices.DeleteFunc(a.MuxStatus.Connections, func(w wire.MuxConnection) bool {
+	muxes, _ := mux.AskAll(ctx, o, mux.Hello{Op: mux.OpStatus}) // the result is only a warning
+	return slices.DeleteFunc(mux.MergeStatuses(muxes).Connections, func(w wire.MuxConnection) bool {
 		return w.Clients == 0 || w.TypedHost == l.Host || !slices.Contains(w.MachineIDs, l.MachineID)
 	})
 }

@@ -15,33 +15,22 @@ func Command(b installenv.Build, runFor RunForClient) *command.Command {
 	return &command.Command{
 		Name:    "mux",
 		Summary: "manage shared SSH connections",
-		Help: "When you connect to a machine from a terminal, fleet starts a background process that keeps the SSH connection open for" +
-			" later commands. The process exits after ten idle minutes. Without a terminal, for example under cron, commands use the " +
-			"process if it is running but do not start it. --no-mux turns sharing off for one command. The process also updates " +
-			"machines; see fleet help updates.",
+		Help: `When you connect to a machine from a terminal, fleet starts a background process, the mux, that
+keeps the SSH connection open for later commands. It exits after ten idle minutes. It also
+updates machines; see fleet help updates.
+
+Commands without a terminal use that mux if it is running. Otherwise they start one for their
+script, which updates nothing, exits after an idle minute, and takes no new commands after ten
+minutes. --no-mux turns sharing off for one command.`,
 		Sub: []*command.Command{serveCommand(b, runFor), startCommand(), statusCommand(), stopCommand()},
 	}
 }
 
-// askMux sends a request to the process that shares SSH connections. If none is running, askMux returns a status
-// with Running set to false.
-func askMux(ctx context.Context, c *factory.Call, op string) (*wire.MuxStatus, error) {
-	none := &wire.MuxStatus{Schema: wire.SchemaMux, Connections: []wire.MuxConnection{}}
+// askMuxes sends a request to each process that shares SSH connections.
+func askMuxes(ctx context.Context, c *factory.Call, op string) ([]*wire.MuxStatus, error) {
 	o, err := mux.OptionsOf(c)
 	if err != nil {
 		return nil, err
 	}
-
-	s, err := mux.ConnectIfRunning(ctx, o)
-	if s == nil || err != nil {
-		return none, err
-	}
-
-	// Use CallWithoutReplacingMux, because Call would replace a server that runs an older version.
-	a, err := s.CallWithoutReplacingMux(ctx, mux.Hello{Op: op})
-	if err != nil {
-		return nil, err
-	}
-
-	return a.MuxStatus, nil
+	return mux.AskAll(ctx, o, mux.Hello{Op: op})
 }

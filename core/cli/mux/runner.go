@@ -3,7 +3,6 @@ package mux
 import (
 	"context"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -25,15 +24,13 @@ type RunForClient func(ctx context.Context, client reach.MuxClient, p sshconfig.
 // commandRunner runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commandRunner struct {
 	runForClient       RunForClient
-	socketPath         string   // path of the socket on which this process listens
 	outputAffectingEnv []string // this process's output-related settings; see outputAffectingEnv()
 	planeConns         planeclient.TransportPool
 }
 
 func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
-	self, err := os.Executable()
-	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socketPath), self) != r.socketPath ||
-		!slices.Equal(outputAffectingEnv(c.Environ), r.outputAffectingEnv) {
+	hasSameDirs := clipath.MuxSocket(c.Getenv, "", "") == clipath.MuxSocket(os.Getenv, "", "")
+	if !hasSameDirs || !slices.Equal(outputAffectingEnv(c.Environ), r.outputAffectingEnv) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice),

@@ -29,6 +29,7 @@ func runStart(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+	defer s.Close()
 
 	a, err := s.Call(ctx, mux.Hello{Op: mux.OpStatus})
 	if err != nil {

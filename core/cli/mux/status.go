@@ -25,14 +25,15 @@ func statusCommand() *command.Command {
 }
 
 func runStatus(ctx context.Context, c *factory.Call) error {
-	m, err := askMux(ctx, c, mux.OpStatus)
+	muxes, err := askMuxes(ctx, c, mux.OpStatus)
 	if err != nil {
 		return err
 	}
-	return printMuxStatus(c.Call, m)
+	return printMuxStatus(c.Call, muxes...)
 }
 
-func printMuxStatus(c *command.Call, m *wire.MuxStatus) error {
+func printMuxStatus(c *command.Call, muxes ...*wire.MuxStatus) error {
+	m := mux.MergeStatuses(muxes)
 	if c.WantsJSON() {
 		return command.PrintJSONList(c, m, m.Connections)
 	}
@@ -42,7 +43,13 @@ func printMuxStatus(c *command.Call, m *wire.MuxStatus) error {
 		return nil
 	}
 
-	c.Notef("process %d, fleet %s, since %s", m.PID, m.Version, m.RunningSince.Local().Format(time.DateTime))
+	for _, each := range muxes {
+		owner := ""
+		if each.ForScripts {
+			owner = ", for a script"
+		}
+		c.Notef("process %d, fleet %s, since %s%s", each.PID, each.Version, each.RunningSince.Local().Format(time.DateTime), owner)
+	}
 	if len(m.Connections) == 0 {
 		c.Notef("no open connections")
 		return nil

@@ -14,24 +14,27 @@ func stopCommand() *command.Command {
 	return &command.Command{
 		Name:    "stop",
 		Summary: "close all shared connections",
+		Help:    "Running commands reconnect. Those that use a script's mux keep their connections until they end.",
 		Flags:   command.JSONFlags(false),
 		Run:     factory.AdaptRun(runStop),
 	}
 }
 
 func runStop(ctx context.Context, c *factory.Call) error {
-	m, err := askMux(ctx, c, mux.OpStop)
+	muxes, err := askMuxes(ctx, c, mux.OpStop)
 	if err != nil {
 		return err
 	}
 
+	m := mux.MergeStatuses(muxes)
 	if c.WantsJSON() {
 		m.Running = false
 		m.Connections = []wire.MuxConnection{}
 		return c.PrintJSON(m)
 	}
 
-	switch clients := countClients(m); {
+	clients, keptConns := countClients(m)
+	switch {
 	case !m.Running:
 		c.Notef("no shared connections")
 	case clients > 0:
@@ -39,13 +42,21 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	default:
 		c.Notef("stopped")
 	}
+	if keptConns > 0 {
+		c.Notef("%s open until the scripts' running commands end", phrase.CountWithNoun(keptConns, "connection stays", "connections stay"))
+	}
 
 	return nil
 }
 
-func countClients(m *wire.MuxStatus) (clients int) {
+// countClients counts the clients of the shared mux, and the connections that scripts are using.
+func countClients(m *wire.MuxStatus) (clients, keptConns int) {
 	for _, w := range m.Connections {
-		clients += w.Clients
+		if w.ScriptMuxPID == 0 {
+			clients += w.Clients
+		} else if w.Clients > 0 {
+			keptConns++
+		}
 	}
-	return clients
+	return clients, keptConns
 }

@@ -60,11 +60,6 @@ func closeSharedConnections(ctx context.Context, c *factory.Call, plane string) 
 		return nil // without these options, no command can have shared a connection
 	}
 
-	s, err := mux.ConnectIfRunning(ctx, o)
-	if s == nil || err != nil {
-		return err
-	}
-
-	_, err = s.CallWithoutReplacingMux(ctx, mux.Hello{Op: mux.OpForget, PlaneURL: plane})
+	_, err = mux.AskAll(ctx, o, mux.Hello{Op: mux.OpForget, PlaneURL: plane})
 	return err
 }

@@ -84,6 +84,12 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 		return
 	}
 
+	leave, ok := s.admission.admit(req.SessionID)
+	if !ok {
+		return
+	}
+	defer leave()
+
 	conn.SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

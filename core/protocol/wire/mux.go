@@ -11,7 +11,8 @@ type MuxStatus struct {
 	PID          int             `json:"pid,omitempty"`
 	Version      string          `json:"version,omitempty"`
 	SocketPath   string          `json:"socket,omitempty"`
-	RunningSince *Time           `json:"since,omitempty"` // when the mux started
+	RunningSince *Time           `json:"since,omitempty"`  // when the mux started
+	ForScripts   bool            `json:"script,omitempty"` // the process is the mux of a script
 	Connections  []MuxConnection `json:"connections"`
 }
 
@@ -27,11 +28,12 @@ type MuxConnection struct {
 	TypedHost           string           `json:"host"`        // the SSH destination as the person typed it
 	ResolvedDestination string           `json:"destination"` // user@host:port; empty until the host is resolved
 	State               string           `json:"state"`
-	StateSince          Time             `json:"since"`             // when the connection's current state began
-	Clients             int              `json:"clients"`           // the number of clients that use the connection
-	MachineIDs          []string         `json:"machines"`          // IDs of the machines that the connection reaches
-	Error               string           `json:"error,omitempty"`   // why the connection is down, if there is a known reason
-	AgentUpdates        []MuxAgentUpdate `json:"updates,omitempty"` // automatic updates of the machines on this connection
+	StateSince          Time             `json:"since"`                // when the connection's current state began
+	Clients             int              `json:"clients"`              // the number of clients that use the connection
+	MachineIDs          []string         `json:"machines"`             // IDs of the machines that the connection reaches
+	Error               string           `json:"error,omitempty"`      // why the connection is down, if there is a known reason
+	AgentUpdates        []MuxAgentUpdate `json:"updates,omitempty"`    // automatic updates of the machines on this connection
+	ScriptMuxPID        int              `json:"script_pid,omitempty"` // the process that holds the connection, if it is the mux of a script
 }
 
 // Values of MuxAgentUpdate.State.

@@ -36,7 +36,7 @@ func WithAgentIfConnected(ctx context.Context, c *factory.Call, machine string, 
 		return
 	}
 
-	s := &muxHandle{newResolver: unattendedResolver, mux: host}
+	s := &muxHandle{newResolver: unattendedResolver, mux: host, proxyMux: host}
 	t, err := s.openLink(sudo.WithoutPrompts(ctx), c, lookup.Machine{ID: link.MachineID, Name: link.MachineName, Link: &link})
 	if err != nil {
 		return

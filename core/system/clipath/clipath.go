@@ -61,20 +61,20 @@ func ModTimeBuildID(program string) int64 {
 // program is the path of fleet-host. The name contains a digest of the settings that fleet-host depends
 // on, so commands with different settings use a different fleet-host.
 func MuxSocket(getenv func(string) string, dir, program string) string {
-	sum := uint64(14695981039346656037) // FNV-1a
-	add := func(s string) {
+	sum := digest(getenv("HOME"), getenv("XDG_STATE_HOME"), getenv("XDG_DATA_HOME"), getenv("XDG_CONFIG_HOME"), getenv("FLEET_PLUGIN_DIR"), program)
+	return path.Join(dir, "mux-"+sum+".sock")
+}
+
+// digest returns the FNV-1a hash of some values, in hexadecimal.
+func digest(values ...string) string {
+	sum := uint64(14695981039346656037)
+	for _, s := range values {
 		for i := range len(s) {
 			sum = (sum ^ uint64(s[i])) * 1099511628211
 		}
 		sum *= 1099511628211 // hashes a zero byte, which separates the values
 	}
-
-	for _, k := range []string{"HOME", "XDG_STATE_HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME", "FLEET_PLUGIN_DIR"} {
-		add(getenv(k))
-	}
-
-	add(program)
-	return path.Join(dir, "mux-"+strconv.FormatUint(sum, 16)+".sock")
+	return strconv.FormatUint(sum, 16)
 }
 
 // SocketDir returns the directory for the person's sockets. In order of preference, that is $XDG_RUNTIME_DIR/fleet,
