@@ -41,11 +41,13 @@ contains the exit code, and a code that fleet help code explains.`},
 	{Name: "strict", Summary: "safeguards, and the output formats for scripts", Text: `
 These safeguards always apply:
 
-  - A label or fact key that no machine has is an error. A list fails only if
+  - A label or fact key that no machine has is an error, unless it is one of
+    fleet's own. Lists, and commands that converge on a state, fail only if
     the key is in an exclusion, or if fleet can suggest a similar one.
   - An exclusion that matches no machine is an error if a selected machine
     nearly matches it, as db1 does 'db-*', or env=prod does env!=production.
-    A different number is never a near miss. Outside of lists, a pattern in
+    So is a value with one typo in a word of four or more letters. A
+    different number is never a near miss. Outside of lists, a pattern in
     --except must match some machine.
   - An empty selection fails in commands that act or wait, such as exec, run,
     cp, drain and wait. Lists, and commands that converge on a state, succeed.
@@ -54,8 +56,8 @@ These safeguards always apply:
     JSON, a gap shows as "output_missing" instead.
   - An install fails if the agent would not survive a logout.
 
---ignore-missing accepts unknown keys, unused patterns and empty selections, except for near
-misses. --strict=false waives all of these safeguards for one command.
+--ignore-missing accepts unknown keys, values with one typo, unused patterns and empty
+selections, but no other near miss. --strict=false waives all of these safeguards for one command.
 
 --strict, or FLEET_STRICT=1, selects formats that are easier to parse. Programs named fleet-NAME
 inherit it.

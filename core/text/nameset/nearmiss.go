@@ -76,6 +76,23 @@ func IsSimilarLabelValue(a, b string) bool {
 	return len(short) >= 3 && strings.HasPrefix(consonants, short)
 }
 
+// IsMisspelledLabelValue reports whether two label values differ by one typo, in a word of at least four letters. Shorter
+// words tell siblings apart, as in us-east-1a and us-east-1b.
+func IsMisspelledLabelValue(a, b string) bool {
+	const longWord = 4
+	wordsA, wordsB := wordsOf(a), wordsOf(b)
+	if !sameNumbers(a, b) || len(wordsA) != len(wordsB) {
+		return false
+	}
+
+	for i, word := range wordsA {
+		if other := wordsB[i]; word != other {
+			return max(len(word), len(other)) >= longWord && withinOneTypo(word, other) && slices.Equal(wordsA[i+1:], wordsB[i+1:])
+		}
+	}
+	return false
+}
+
 // IsSimilarLabelKey reports whether two label keys differ only in case and punctuation, or in one letter of a long word.
 func IsSimilarLabelKey(a, b string) bool {
 	const longWord = 6

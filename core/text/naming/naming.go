@@ -127,9 +127,17 @@ func suggestNonAddressName(word string) string {
 // ReservedLabels has the keys with the prefix "fleet." that mean something.
 var ReservedLabels = []string{releasestate.FreezeLabel, CheckInIntervalLabel, SilenceLabel, releasestate.WindowLabel}
 
+// OwnLabels has the keys that fleet itself sets or interprets, except for those with releasestate.FrozenAtPrefix.
+var OwnLabels = slices.Concat(ReservedLabels, []string{UnconfirmedLabel, ReplacedByLabel})
+
+// IsOwnLabel reports whether fleet itself sets or interprets the key.
+func IsOwnLabel(key string) bool {
+	return slices.Contains(OwnLabels, key) || strings.HasPrefix(key, releasestate.FrozenAtPrefix)
+}
+
 // WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
 func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
-	if strings.HasPrefix(key, "fleet.") && !slices.Contains(ReservedLabels, key) && !strings.HasPrefix(key, releasestate.FrozenAtPrefix) {
+	if strings.HasPrefix(key, "fleet.") && !IsOwnLabel(key) {
 		notef("fleet: warning: the label %s has no effect; fleet recognizes %s", key, strings.Join(ReservedLabels, ", "))
 	}
 }
