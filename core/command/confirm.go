@@ -38,9 +38,24 @@ func (c *Call) Ask(ctx context.Context, question string) (string, error) {
 	}
 }
 
-// ConfirmIfInteractive asks at a terminal, unless "yes" is set. Elsewhere, the command itself is the agreement.
+// CanPrompt reports whether the command may ask a question.
+func (c *Call) CanPrompt() bool { return c.Interactive() && !c.WantsJSON() }
+
+// RequireConsent is like ConfirmIfInteractive, but refuses if it can neither ask nor rely on "yes", the value of --yes. Use it
+// before a command widens rights, downgrades or destroys data beyond what its command line says. "effect" completes the
+// sentence "This command …".
+func (c *Call) RequireConsent(ctx context.Context, yes bool, effect, question string) error {
+	if !yes && !c.CanPrompt() {
+		return fault.New(fault.Refused, "not_confirmed", "cannot prompt to confirm that this command %s; nothing was changed", effect).
+			WithHint("if that is what you want, run: %s", c.RerunCommand(WithFlag("yes")))
+	}
+	return c.ConfirmIfInteractive(ctx, yes, question)
+}
+
+// ConfirmIfInteractive asks at a terminal, unless "yes" is set. A script continues, so use it only to confirm what the command line
+// already says.
 func (c *Call) ConfirmIfInteractive(ctx context.Context, yes bool, question string) error {
-	if yes || !c.Interactive() || c.WantsJSON() {
+	if yes || !c.CanPrompt() {
 		return nil
 	}
 	agreed, err := c.Confirm(ctx, question)

@@ -109,8 +109,8 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 }
 
 // confirmWidening asks for confirmation if the command gives an existing member more rights. That is often an accident,
-// because limits that are not repeated on the command line are dropped. It also names the work that the
-// member loses for the same reason.
+// because limits that are not repeated on the command line are dropped, so a script needs --yes for that. It also names the
+// work that the member loses for the same reason.
 func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, change team.RightsChange) error {
 	question := "Give " + opts.MemberName + " these wider permissions (yes/no)? "
 	if lost := change.LostWork(); len(lost) > 0 {
@@ -132,6 +132,7 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 	c.Notef("fleet: warning: this command lets %s %s", opts.MemberName, strings.Join(texts, "; "))
 	if slices.ContainsFunc(gains, team.RightsGain.DropsLimit) {
 		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
+		return c.RequireConsent(ctx, opts.yes, "removes a limit", question)
 	}
 
 	return c.ConfirmIfInteractive(ctx, opts.yes, question)
