@@ -37,9 +37,8 @@ requires a selection if another ring has a later version, or is the only ring wh
 is failing.
 
 If the latest version is not good, fleet cancels its waiting orders and rolls back only the
-machines that may have started it. Running the command again
-then goes back one more version, so fleet asks for confirmation on a terminal and warns in a
-script.
+machines that may have started it. Running the command again then goes back one more version, so
+fleet asks for confirmation on a terminal, and a script needs --yes or --to.
 
 The earlier version gets a new number, so machines run it again with its original files, pacing
 and window. Each machine keeps its latest per-machine file (--each). Only

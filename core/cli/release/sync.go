@@ -144,6 +144,10 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	}
 
 	opts.Confirm = func(doubts []string) error { return releasecmd.WarnAndConfirm(ctx, c, doubts, opts.yes || opts.dryRun) }
+	opts.ConfirmDowngrade = func(warning string) error {
+		c.Notef("fleet: warning: %s", warning)
+		return releasecmd.ConfirmDowngrade(ctx, c, opts.yes || opts.dryRun)
+	}
 	steps, err := snapshot.Sync(ctx, opts.SyncOptions)
 	if err != nil && len(steps) == 0 {
 		return err

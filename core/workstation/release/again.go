@@ -73,7 +73,7 @@ func (s *Snapshot) storeReplacementEntries(ctx context.Context, r *history.Relea
 	}
 
 	if doubt := changes.RevertWarning(); doubt != "" {
-		if err := opts.confirm(doubt); err != nil {
+		if err := opts.ConfirmDowngrade(doubt); err != nil {
 			return err
 		}
 	}

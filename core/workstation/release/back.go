@@ -28,7 +28,7 @@ func (s *Snapshot) PlanRollback(ctx context.Context, r *history.Release, rollbac
 		return nil, err
 	}
 
-	plan.AddConfirmWarning(rollback.ConfirmationWarning(r, &plan.Preview))
+	plan.AddDowngradeWarning(rollback.ConfirmationWarning(r, &plan.Preview))
 	plan.AddUnselected(r)
 	return plan, nil
 }

@@ -26,6 +26,8 @@ type SyncOptions struct {
 	// Confirm is called with reasons why a step may be a mistake, and returns an error to stop it. It can be nil unless
 	// ReinstallSelection is set.
 	Confirm func(doubts []string) error
+	// ConfirmDowngrade is like Confirm, for a step that would bring back an earlier per-machine file.
+	ConfirmDowngrade func(warning string) error
 }
 
 func (s SyncOptions) confirm(doubts ...string) error {

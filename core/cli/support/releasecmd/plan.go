@@ -39,6 +39,11 @@ func WarnAndConfirm(ctx context.Context, c *command.Call, doubts []string, yes b
 	return c.ConfirmIfInteractive(ctx, yes, confirmQuestion)
 }
 
+// ConfirmDowngrade gets consent to the downgrade of which the caller has just warned.
+func ConfirmDowngrade(ctx context.Context, c *command.Call, yes bool) error {
+	return c.RequireConsent(ctx, yes, "restores an earlier version or per-machine file", confirmQuestion)
+}
+
 // YesFlag returns --yes, for a command that asks about a doubtful plan.
 func YesFlag(yes *bool) command.Flag {
 	return command.Bool(yes, "yes", "do not prompt for confirmation")
@@ -98,12 +103,16 @@ func DryRunError(plan *release.Plan) error {
 }
 
 // ConfirmAndApply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless
-// "yes" is set.
-func ConfirmAndApply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.SentBatch, error) {
-	if len(plan.ConfirmWarnings) > 0 {
-		if err := c.ConfirmIfInteractive(ctx, yes, confirmQuestion); err != nil {
-			return release.SentBatch{}, err
-		}
+// "yes" is set. A script needs "yes" for a downgrade that its command line does not name.
+func ConfirmAndApply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (_ release.SentBatch, err error) {
+	switch {
+	case plan.HasUnaskedDowngrade:
+		err = ConfirmDowngrade(ctx, c, yes)
+	case len(plan.ConfirmWarnings) > 0:
+		err = c.ConfirmIfInteractive(ctx, yes, confirmQuestion)
+	}
+	if err != nil {
+		return release.SentBatch{}, err
 	}
 	return plan.Apply(ctx)
 }

@@ -108,7 +108,7 @@ func (p *Preview) AddEntryChangeWarnings(r *history.Release, sets EntrySets, d *
 	if len(changes.ChangedNames) > 0 {
 		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.FoldIntoRanges(changes.ChangedNames), ", "))
 	}
-	p.AddConfirmWarning(changes.RevertWarning())
+	p.AddDowngradeWarning(changes.RevertWarning())
 }
 
 // CheckNoEntryChanged returns an error if --each would change a machine's existing per-machine file, because that requires

@@ -23,6 +23,9 @@ type Preview struct {
 	// ConfirmWarnings lists reasons why the plan may not be what the user meant. In a terminal, the command then asks for
 	// confirmation. In a script, it only warns.
 	ConfirmWarnings []string
+	// HasUnaskedDowngrade means that one of ConfirmWarnings is about a downgrade that the command line does not name. A script
+	// then needs --yes.
+	HasUnaskedDowngrade bool
 }
 
 // Action is what a plan does to a machine.
@@ -155,6 +158,12 @@ func machinesInRelease(r *history.Release) []*history.Machine {
 		target := all.Assign(m).Target
 		return target != nil && target.OpenedBody != nil
 	})
+}
+
+// AddDowngradeWarning is like AddConfirmWarning, and also sets HasUnaskedDowngrade.
+func (p *Preview) AddDowngradeWarning(text string) {
+	p.AddConfirmWarning(text)
+	p.HasUnaskedDowngrade = p.HasUnaskedDowngrade || text != ""
 }
 
 // AddConfirmWarning adds to ConfirmWarnings, unless the text is empty.
