@@ -24,6 +24,7 @@ const maxKeyFile = 1 << 20
 type signersAddOptions struct {
 	keyLimits     keylimitflags.Options
 	requestTimeMS int64
+	mayDropLimits bool
 }
 
 type signersRemoveOptions struct {
@@ -37,8 +38,9 @@ func signersCommand() *command.Command {
 		Sub: []*command.Command{
 			{Name: "ls", Summary: "list the keys", Flags: command.JSONFlags(false), Run: withDirs(listSigners)},
 			{Name: "add", Summary: "add public keys from standard input, one per line",
-				Flags: add.keyLimits.Flags().With(requestTimeFlag(&add.requestTimeMS)),
-				Run:   withDirs(add.run)},
+				Flags: add.keyLimits.Flags().With(requestTimeFlag(&add.requestTimeMS),
+					command.Bool(&add.mayDropLimits, "yes", "allow removing an existing key's allowlist or expiry date")),
+				Run: withDirs(add.run)},
 			{
 				Name:      "rm",
 				ArgsUsage: "FINGERPRINT…",
@@ -100,7 +102,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 	if keys, err = opts.keyLimits.LimitKeys(keys, time.Now()); err != nil {
 		return err
 	}
-	if err := cmp.Or(refuseDroppingAllowlist(d.Data, keys), refuseIfDiskForgets(ctx, d)); err != nil {
+	if err := cmp.Or(opts.checkLimitsKept(d.Data, keys), refuseIfDiskForgets(ctx, d)); err != nil {
 		return err
 	}
 	defer trackSignerChanges(ctx, c, d)()
@@ -117,19 +119,22 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 	return nil
 }
 
-// refuseDroppingAllowlist returns an error if --orders-only or --until alone would free a key from its list of commands. A
-// person who gives these flags means to narrow the key, or to change its date.
-func refuseDroppingAllowlist(data string, keys []wire.Signer) error {
+// checkLimitsKept returns an error if a key would lose its allowlist or its expiry date without --yes. That usually means that
+// the user did not repeat a flag.
+func (opts *signersAddOptions) checkLimitsKept(data string, keys []wire.Signer) error {
 	have, err := signers.List(data)
-	if err != nil {
+	if err != nil || opts.mayDropLimits {
 		return err
 	}
 
 	for _, key := range keys {
 		old, _ := signerfile.Find(have, key.Fingerprint)
-		if old.HasAllowlist() && !key.HasAllowlist() && key.Kind() != wire.SignerFull {
+		switch {
+		case old.HasAllowlist() && !key.HasAllowlist():
 			return fault.New(fault.Refused, "would_widen",
-				"cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
+				"cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or add --yes", key.Fingerprint)
+		case !old.ExpiresAt().IsZero() && key.ExpiresAt().IsZero():
+			return fault.New(fault.Refused, "would_widen", "cannot remove the expiry date of key %s; pass --until again, or add --yes", key.Fingerprint)
 		}
 	}
 

@@ -23,6 +23,8 @@ func TestLimitedKeyDoesOneThing(t *testing.T) { // R37
 	w.must("fleet", "signers", "add", "box", "--key", key+".pub")
 	w.must("fleet", "signers", "add", "box", "--key", key+".pub", "--allow", "echo 'one thing'", "--until", "2099-01-01T00:00:00Z")
 	w.fails(9, "permission to run any command", "signers", "add", "box", "--key", key+".pub", "--until", "2099-06-01")
+	w.fails(9, "permission to run any command", "signers", "add", "box", "--key", key+".pub")
+	w.fails(9, "cannot remove the expiry date", "signers", "add", "box", "--key", key+".pub", "--allow", "id")
 	w.listsSigners("only echo 'one thing', until " + time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC).Local().Format(time.DateTime))
 	w.listsSigners("limited orders", "--reported")
 	if out := w.must("fleet", "run", "box", "--sign-key", key, "--", "echo", "one thing"); out != "one thing\n" {
@@ -37,7 +39,11 @@ func TestLimitedKeyDoesOneThing(t *testing.T) { // R37
 	if err := os.WriteFile(script, []byte("echo hello\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w.must("fleet", "signers", "add", "box", "--or-order", "--key", key+".pub", "--allow-script", script)
+	allowScript := []string{"signers", "add", "box", "--or-order", "--key", key + ".pub", "--allow-script", script}
+	if r := w.run("fleet", allowScript...); r.exit == 0 || !strings.Contains(r.out+r.err, "cannot remove the expiry date") {
+		t.Errorf("want the order to keep the key's expiry date, got %s", r)
+	}
+	w.must("fleet", append(allowScript, "--yes")...)
 	if out := w.must("fleet", "run", "box", "--sign-key", key, "--script", script); out != "hello\n" {
 		t.Errorf("want the output of the script from the depot, got %q", out)
 	}

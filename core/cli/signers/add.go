@@ -25,6 +25,7 @@ import (
 type addOptions struct {
 	publicKeysFile string
 	keyFileSet     bool
+	mayDropLimits  bool
 	keyLimits      keylimitflags.Options
 	orderFallback  agentmaint.Options
 }
@@ -35,8 +36,8 @@ func addCommand(b installenv.Build) *command.Command {
 		Name:      "add",
 		ArgsUsage: "MACHINE…|SELECTOR",
 		Summary:   "add your login key, or the keys in a file",
-		Help: `If the machine already has the key, this command replaces the key's permissions, whether that
-widens or narrows them.
+		Help: `If the machine already has the key, this command replaces the key's permissions. It refuses to
+remove the key's allowlist or expiry date, unless you pass --yes.
 
 --allow and --allow-script create a limited key. The machine runs only those commands and
 scripts for the key, without variables, input, files, a directory or a workspace. It refuses
@@ -59,6 +60,7 @@ command, including one that grants it full access.
 		MaxArgs: -1,
 		Flags: signersFlags(
 			command.String(&opts.publicKeysFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").TrackSet(&opts.keyFileSet),
+			command.Bool(&opts.mayDropLimits, "yes", "allow removing an existing key's allowlist or expiry date"),
 		).With(opts.keyLimits.Flags()...).With(opts.orderFallback.Flags()...),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
@@ -85,7 +87,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 
 	return opts.orderFallback.RunChange(ctx, c, sel,
-		signersAddition{installer: installer, keys: keys, changeTimestampFlag: agentmaint.NewChangeTimestampFlag()})
+		signersAddition{installer: installer, keys: keys, mayDropLimits: opts.mayDropLimits, changeTimestampFlag: agentmaint.NewChangeTimestampFlag()})
 }
 
 // signersAddition adds signers to machines. It formats the request so that an older agent refuses it rather than
@@ -93,6 +95,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 type signersAddition struct {
 	installer           *install.Env
 	keys                []wire.Signer
+	mayDropLimits       bool
 	changeTimestampFlag string
 }
 
@@ -101,13 +104,18 @@ const requireLimitsArg = "--allow-files=false"
 
 // agentdArgsAndInput returns the arguments and the input of agentd.
 func (a signersAddition) agentdArgsAndInput() (args []string, input []byte) {
+	args = []string{"signers", "add"}
+	if a.mayDropLimits {
+		args = append(args, "--yes")
+	}
+
 	switch len(a.keys) {
 	case len(signerfile.OfKind(a.keys, wire.SignerFull)):
-		return []string{"signers", "add"}, signerfile.Format(a.keys)
+		return args, signerfile.Format(a.keys)
 	case len(signerfile.OfKind(a.keys, wire.SignerOrdersOnly)):
-		return []string{"signers", "add", "--orders-only", requireLimitsArg}, signerfile.FormatWithoutLimits(a.keys)
+		return append(args, "--orders-only", requireLimitsArg), signerfile.FormatWithoutLimits(a.keys)
 	}
-	return []string{"signers", "add", requireLimitsArg}, signerfile.Format(a.keys)
+	return append(args, requireLimitsArg), signerfile.Format(a.keys)
 }
 
 func (a signersAddition) addOverSSH(ctx context.Context, link localstate.Link) error {
