@@ -88,8 +88,9 @@ type Options struct {
 	// CallerRenamesAndLabels means that the caller will apply MachineName and Labels itself if the machine is already
 	// admitted.
 	CallerRenamesAndLabels bool
-	// LabelsFromInventory means that Labels has all the groups of the host.
-	LabelsFromInventory bool
+	// InventoryGroupLabels has the label key of each group that the host's inventory defines, and is nil without an inventory.
+	// The host belongs to those in Labels.
+	InventoryGroupLabels map[string]bool
 	// ReplacementSigners lists the public keys that the machine should trust as signers. The list replaces the
 	// machine's current signers. If it is empty, defaultSignerList chooses the default.
 	ReplacementSigners []wire.Signer

@@ -28,6 +28,17 @@ func TestHabitsOfSysadminsWork(t *testing.T) {
 	if out := w.must("fleet", "ls", "-l", "group.web", "-o", "csv=name,label.group.old"); out != "name,label.group.old\nweb01,yes\n" {
 		t.Errorf("got %q", out)
 	}
+
+	// The host moves to another group. It loses the label of the group that it left, at the plane and for the team.
+	inventory = w.saveScript("hosts.json", `{"all": {"children": ["web", "front"]}, "front": {"hosts": ["web01"]}}`)
+	w.shows(`"field":"label.group.web","from":"yes"`, "install", "--hosts", inventory, "-F", config, "--dry-run")
+	w.must("fleet", "install", "--hosts", inventory, "-F", config)
+	if out := w.must("fleet", "ls", "-l", "group.front", "-o", "csv=name,label.group.web,label.group.old"); !strings.HasSuffix(out, "\nweb01,,yes\n") {
+		t.Errorf("after the move, got %q", out)
+	}
+	w.fails(255, "no machine has the label group.web", "exec", "-l", "group.web", "--", "true")
+	w.shows("dana", "exec", "-l", "group.front,!group.web", "--ignore-missing", "--", "id", "-un")
+
 	script := w.saveScript("who.sh", "#!/bin/bash\necho $1 $(id -un)\n")
 	w.shows("hello dana", "exec", "web01", "--script", script, "--", "hello")
 	w.shows(`"stdout": "dana\n"`+"\n"+`"stdout": "erin\n"`, "exec", "--all", "--json", "--script", script)

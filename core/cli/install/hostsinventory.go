@@ -290,7 +290,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 
 	memberships := groupsOfHosts(groups)
 	depths := depthsOfGroups(groups)
-	base.LabelsFromInventory = true
+	base.InventoryGroupLabels = labelsOfGroups(groups)
 	list := newHostList(base)
 	var skipped, withOptions []string
 
@@ -376,6 +376,27 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 
 	list.addHostLine("the host "+host, words, own)
 	return nil
+}
+
+// labelsOfGroups returns the label key of each group. ansible-inventory lists an empty group only as a child of its parent.
+func labelsOfGroups(groups map[string]inventoryGroup) map[string]bool {
+	labels := map[string]bool{}
+	for name, group := range groups {
+		labels["group."+name] = true
+		for _, child := range group.Children {
+			labels["group."+child] = true
+		}
+	}
+
+	delete(labels, "group.all")
+	delete(labels, "group.ungrouped")
+	return labels
+}
+
+// hasLeftGroup reports whether a label stands for a group of the host's inventory to which the host does not belong.
+func hasLeftGroup(o install.Options, key string) bool {
+	_, belongs := o.Labels[key]
+	return o.InventoryGroupLabels[key] && !belongs
 }
 
 // groupsOfHosts returns each host with its groups and their parents, without those that every inventory has.

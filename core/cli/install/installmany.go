@@ -31,7 +31,8 @@ func (opts *installOptions) fanoutSpec() fanout.CommandSpec {
 // multiHostInstall holds the state of one `fleet install --hosts` run.
 //
 // A machine gets its name and labels from the hosts file only after the install has verified its identity
-// (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
+// (R5). Names and labels that the file omits are left unchanged, except for the inventory groups that the host has left.
+// A run that fails halfway can be repeated.
 type multiHostInstall struct {
 	machineReplacer
 	env         *installenv.Env
@@ -156,15 +157,23 @@ func (r multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Cal
 		m.Name = o.MachineName
 	}
 
+	request := wire.LabelRequest{Set: o.Labels}
+	signed, _ := r.plane.TeamEntries().Get(m.ID) // an interrupted run may have removed a label only at the plane
+	for _, key := range slices.Concat(slices.Sorted(maps.Keys(m.Labels)), slices.Sorted(maps.Keys(signed.Labels))) {
+		if hasLeftGroup(o, key) && !slices.Contains(request.RemoveKeys, key) {
+			request.RemoveKeys = append(request.RemoveKeys, key)
+		}
+	}
+
 	if labels != nil {
-		now, err := r.client.UpdateLabels(ctx, m.ID, wire.LabelRequest{Set: o.Labels})
+		now, err := r.client.UpdateLabels(ctx, m.ID, request)
 		if err != nil {
 			return name, err
 		}
 		m.Labels = now.Labels
 	}
 
-	return append(name, labels...), r.plane.TeamChangeQueue().QueueLabels(m.ID, wire.LabelRequest{Set: o.Labels})
+	return append(name, labels...), r.plane.TeamChangeQueue().QueueLabels(m.ID, request)
 }
 
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
@@ -262,6 +271,11 @@ func diffNameAndLabels(m wire.Machine, o install.Options) (name, labels []wire.F
 			labels = append(labels, wire.FieldChange{Field: "label." + k, From: was, To: o.Labels[k]})
 		}
 	}
+	for _, k := range slices.Sorted(maps.Keys(m.Labels)) {
+		if hasLeftGroup(o, k) {
+			labels = append(labels, wire.FieldChange{Field: "label." + k, From: m.Labels[k]})
+		}
+	}
 	return name, labels
 }
 
@@ -279,25 +293,28 @@ func describeChanges(intro string, changes []wire.FieldChange) string {
 
 // describeKeptLabels lists the machine's labels that the hosts file does not mention.
 func describeKeptLabels(m wire.Machine, o install.Options) string {
-	kept := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Labels)), func(k string) bool { _, listed := o.Labels[k]; return listed })
+	kept := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Labels)), func(k string) bool {
+		_, listed := o.Labels[k]
+		return listed || hasLeftGroup(o, k)
+	})
 	if len(kept) == 0 {
 		return ""
 	}
 	return "; keeps the labels " + strings.Join(kept, ", ") + " (to remove them, use fleet label)"
 }
 
-// warnOfStaleGroupLabels reports the machine's group.NAME labels for groups that the inventory no longer puts it in. fleet does
-// not remove them, so selectors would still match it.
+// warnOfStaleGroupLabels reports the machine's group.NAME labels for groups that the inventory does not define. fleet keeps
+// them, because they may come from another inventory.
 func warnOfStaleGroupLabels(at *fanout.MachineCall, m wire.Machine, o install.Options) {
 	var groups, removals []string
 	for _, key := range slices.Sorted(maps.Keys(m.Labels)) {
-		if group, isGroup := strings.CutPrefix(key, "group."); isGroup && o.Labels[key] == "" {
+		if group, isGroup := strings.CutPrefix(key, "group."); isGroup && o.Labels[key] == "" && !o.InventoryGroupLabels[key] {
 			groups = append(groups, group)
 			removals = append(removals, key+"-")
 		}
 	}
-	if len(groups) > 0 && o.LabelsFromInventory {
+	if len(groups) > 0 && o.InventoryGroupLabels != nil {
 		step := remedy.Fix("to remove those labels", append([]string{"label", m.Name}, removals...)...)
-		at.Notef("%s is no longer in these inventory groups: %s; %s", m.Name, strings.Join(groups, ", "), step.Sentence())
+		at.Notef("%s stays in groups that this inventory does not define: %s; %s", m.Name, strings.Join(groups, ", "), step.Sentence())
 	}
 }
