@@ -288,7 +288,7 @@ func (r *Row) adoptNameIfUnnamed(suggested string, now time.Time) *audit.Event {
 	if r.NamedBy != NamedByNobody {
 		return nil
 	}
-	name := nameFromHostname(suggested)
+	name := NameFromHostname(suggested)
 	if name == "" {
 		return nil
 	}
@@ -297,9 +297,9 @@ func (r *Row) adoptNameIfUnnamed(suggested string, now time.Time) *audit.Event {
 	return &ev
 }
 
-// nameFromHostname turns a host name into a display name. It returns "" if the name is
+// NameFromHostname turns a host name into a display name. It returns "" if the name is
 // not usable, for example because it looks like an address or is localhost (R14).
-func nameFromHostname(host string) string {
+func NameFromHostname(host string) string {
 	if len(host) > 255 || redact.LooksLikeAddress(host) {
 		return ""
 	}

@@ -203,8 +203,8 @@ func TestSuggestedNameIsCleanHostNameOrEmpty(t *testing.T) { // R14
 		"52-54-00-12-34-56": "", strings.Repeat("x", 80): strings.Repeat("x", 63), "é": "", strings.Repeat("y", 300): "",
 		"m_abcdefghijklmnopqrstuvwxyz": "",
 	} {
-		if got := nameFromHostname(in); got != want {
-			t.Errorf("nameFromHostname(%q) = %q, want %q", in, got, want)
+		if got := NameFromHostname(in); got != want {
+			t.Errorf("NameFromHostname(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
@@ -212,7 +212,7 @@ func TestSuggestedNameIsCleanHostNameOrEmpty(t *testing.T) { // R14
 func FuzzSuggestedName(f *testing.F) {
 	f.Add("Web-1.example.org")
 	f.Fuzz(func(t *testing.T, s string) {
-		if n := nameFromHostname(s); n != "" && wire.CheckName(n) != nil {
+		if n := NameFromHostname(s); n != "" && wire.CheckName(n) != nil {
 			t.Errorf("%q → %q", s, n)
 		}
 	})

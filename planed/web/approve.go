@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -159,16 +160,13 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 	p.showDecision(w, r, v, admitted)
 }
 
-// requireFreeName reports whether no other machine has the name of an approval. Otherwise it responds.
+// requireFreeName reports whether no other machine has the name of an approval. Otherwise it responds. Without a name,
+// a machine names itself after its host.
 func (p *Pages) requireFreeName(w http.ResponseWriter, r *http.Request, v signedInUser, dec store.EnrollmentDecision) bool {
-	holders, err := p.machinesNamed(r.Context(), dec.MachineName)
-	if err == nil && len(holders) == 0 {
-		return true
-	}
-
-	var req enroll.Request
+	var holders []machine.Row
+	req, err := p.Store.LookUpCode(r.Context(), dec.CodeDigest, dec.By, dec.At)
 	if err == nil {
-		req, err = p.Store.LookUpCode(r.Context(), dec.CodeDigest, dec.By, dec.At)
+		holders, err = p.machinesNamed(r.Context(), cmp.Or(dec.MachineName, machine.NameFromHostname(req.Report.Host)))
 	}
 	if err != nil {
 		p.showApprovalError(w, r, v, err)
@@ -211,18 +209,41 @@ type admittedMachine struct {
 	LabelCommand string // confirms its labels for the team, or "" if it has none
 }
 
-// showDecision shows the result of an approval, or of a denial if machineID is "".
+// showDecision shows the result of an approval, or of a denial if machineID is "". The decision may be an earlier
+// one than the form's.
 func (p *Pages) showDecision(w http.ResponseWriter, r *http.Request, v signedInUser, machineID string) {
 	done := pageData{Title: "Denied", Person: v.Person, Token: p.csrfToken(v), Form: "code",
 		Message: "The machine was denied. It is told only that its request was denied or has expired."}
-	if machineID == "" {
+	refuse := func(status int, title, message string) {
+		done.Title, done.Message, done.Bad = title, message, true
+		p.render(w, status, done)
+	}
+
+	asked := r.PostFormValue("decision")
+	switch {
+	case machineID == "" && asked == "approve":
+		refuse(http.StatusConflict, "Already denied", "The machine was not approved, because you had already denied it. It must ask for a new code.")
+		return
+	case machineID == "":
 		p.render(w, http.StatusOK, done)
+		return
+	}
+
+	row, err := p.Store.Machine(r.Context(), machineID)
+	_, isDeleted := errors.AsType[*store.MachineDeletedError](err)
+	switch {
+	case isDeleted, errors.Is(err, store.ErrNotFound):
+		refuse(http.StatusGone, "Deleted", "This code belonged to the machine "+machineID+", which was deleted. To rejoin, it must ask for a new code.")
+		return
+	case asked == "deny":
+		refuse(http.StatusConflict, "Already approved",
+			"The machine was not denied, because you had already approved it. To remove it, run: fleet delete "+machineID)
 		return
 	}
 
 	done.Title, done.Machine = "Admitted", &admittedMachine{ID: machineID, NameOrID: machineID}
 	done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
-	if row, err := p.Store.Machine(r.Context(), machineID); err == nil { // the approval stands even without these details
+	if err == nil { // the approval stands even without these details
 		if namesakes, _ := p.machinesNamed(r.Context(), row.Name); len(namesakes) > 1 {
 			done.Message += " Another machine also has the name " + row.Name +
 				". Delete that machine, or rename the new one: fleet rename " + row.ID + " NAME"

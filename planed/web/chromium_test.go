@@ -16,11 +16,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 
 	"fleet.example/fleet/contrib/test/tier"
+	"fleet.example/fleet/planed/store"
 )
 
 var pictures = flag.String("pictures", "", "write a picture of each page to this `directory`")
@@ -167,6 +169,48 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 	b.reach("signed-out", "You are signed out", click("header button"))
 	b.reach("not-found", "no page at this address", chromedp.Navigate(s.srv.URL+"/machine"))
 	s.tapTwiceOnSlowLink(b, link)
+	s.contradictInSecondTab(b)
+}
+
+// contradictInSecondTab opens the same sign-in link, and then the same code, in two tabs.
+func (s *site) contradictInSecondTab(b tab) {
+	ctx, cancel := chromedp.NewContext(b.ctx)
+	defer cancel()
+	must(s.t, chromedp.Do(ctx))
+	second := tab{s.t, ctx}
+	front := func(t tab) tab { // Chromium does not draw a tab in the background
+		_, err := chromedp.Call(t.ctx, page.BringToFront, cdp.Empty{})
+		must(s.t, err)
+		return t
+	}
+
+	address := s.srv.URL + "/web/sign-in?link=" + s.link("dana").Reveal()
+	front(b).reach("sign-in", "Sign in as dana", chromedp.Navigate(address))
+	must(s.t, chromedp.Do(front(second).ctx, chromedp.Navigate("data:text/html,<a href='"+address+"'>a mail</a>")))
+	second.reach("sign-in", "Sign in as dana", click("a"))
+	front(b).reach("overview-again", "Needs attention", click("button.main"))
+	front(second).reach("overview-again", "Needs attention", click("button.main"))
+
+	twin := box
+	twin.Host = "Till-1.example.org"
+	code := s.waiting(twin)
+	for _, t := range []tab{second, b} {
+		front(t).reach("code", "Code on the machine", click(`nav a[href="/approve"]`))
+		t.reach("review", "They have not been verified", enter("#code", code), click("button.main"))
+	}
+	b.reach("host-name-in-use", "already named till-1", click("[value=approve]"))
+	b.reach("admitted", "belongs to you", enter("#name", "till-2"), click("[value=approve]"))
+	front(second).reach("denied-too-late", "you had already approved it", click("[value=deny]"))
+
+	admitted, err := New(Config{Store: s.store, Now: s.clock.Now}).machinesNamed(s.t.Context(), "till-2")
+	must(s.t, err)
+	_, err = s.store.EditMachine(s.t.Context(), admitted[0].ID, store.MachineChange{By: s.by["dana"], At: s.clock.Now(), Delete: true})
+	must(s.t, err)
+	second.reach("deleted", "which was deleted", enter("#code", code), click("button.main"))
+
+	second.reach("audit", "is not in this log", click(`nav a[href="/audit"]`))
+	second.reach("stopped", "was ready", chromedp.Navigate(s.srv.URL+"/machines?name=web-1"))
+	second.reach("stopped-machine", "does not know who stopped this agent", click("tbody a"))
 }
 
 func (s *site) tapTwiceOnSlowLink(b tab, link *slowLink) {

@@ -166,16 +166,28 @@ func (p *Pages) readMachines(ctx context.Context, sel store.Selection, sortKeys 
 	return all, err
 }
 
+// shownMachine is a machine with the names of the releases that it has failed to install.
+type shownMachine struct {
+	wire.Machine
+	FailedReleases []string
+}
+
+// StoppedByUser reports whether someone stopped the agent with fleet stop or agentd stop, as opposed to a shutdown.
+func (m shownMachine) StoppedByUser() bool {
+	reason := m.Lifecycle.Reason
+	return m.Lifecycle.State == wire.LifecycleStopped && reason != nil && *reason == wire.ReasonPerson
+}
+
 // machineList is the data for the Machines page.
 type machineList struct {
 	Name, Labels, Owner, State string // the filter
 	States                     []stateFilter
-	Machines                   []wire.Machine
+	Machines                   []shownMachine
 	Next                       string // link to the next page
 }
 
 // machineListData handles GET /machines.
-func (p *Pages) machineListData(r *http.Request, _ signedInUser) (_ any, err error) {
+func (p *Pages) machineListData(r *http.Request, v signedInUser) (_ any, err error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	out := &machineList{Name: field("name"), Labels: field("labels"), Owner: field("owner"), State: field("state"), States: stateFilters}
 	i := slices.IndexFunc(stateFilters, func(s stateFilter) bool { return s.Key == out.State })
@@ -201,15 +213,23 @@ func (p *Pages) machineListData(r *http.Request, _ signedInUser) (_ any, err err
 	}
 
 	matches := func(m *wire.Machine) bool { return hasName(m) && hasLabels(m) }
-	if out.Machines, out.Next, err = p.findMachines(r.Context(), sel, matches, after, pageRows); out.Next != "" {
-		out.Next = nextPageQuery(r, "after", out.Next)
+	machines, next, err := p.findMachines(r.Context(), sel, matches, after, pageRows)
+	if err != nil {
+		return nil, err
+	}
+	if next != "" {
+		out.Next = nextPageQuery(r, "after", next)
 	}
 
+	failed, err := p.failedReleases(r.Context(), v, machines)
+	for _, m := range machines {
+		out.Machines = append(out.Machines, shownMachine{m, failed[m.ID]})
+	}
 	return out, err
 }
 
 // machinePageData handles GET /machines/{id}.
-func (p *Pages) machinePageData(r *http.Request, _ signedInUser) (any, error) {
+func (p *Pages) machinePageData(r *http.Request, v signedInUser) (any, error) {
 	row, err := p.Store.Machine(r.Context(), r.PathValue("id"))
 	if gone, ok := errors.AsType[*store.MachineDeletedError](err); ok {
 		return nil, &pageError{
@@ -224,5 +244,12 @@ func (p *Pages) machinePageData(r *http.Request, _ signedInUser) (any, error) {
 		return nil, err
 	}
 
-	return p.buildMachinePage(r.Context(), row)
+	page, err := p.buildMachinePage(r.Context(), row)
+	if err != nil {
+		return nil, err
+	}
+
+	failed, err := p.failedReleases(r.Context(), v, []wire.Machine{page.Machine})
+	page.FailedReleases = failed[row.ID]
+	return page, err
 }

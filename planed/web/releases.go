@@ -215,6 +215,37 @@ func (p *Pages) releaseListData(r *http.Request, v signedInUser) (any, error) {
 
 // readReleases returns the releases that are in use, with their machines.
 func (p *Pages) readReleases(ctx context.Context, v signedInUser) (*releaseList, error) {
+	return p.readReleasesAmong(ctx, v, func(count func(wire.Machine)) error {
+		return p.Store.EachMachine(ctx, func(row *machine.Row) error {
+			count(row.View(p.MachinePolicy, p.Store.Epoch(), p.Now()))
+			return nil
+		})
+	})
+}
+
+// failedReleases returns, by machine ID, the names of the releases that these machines have failed to install.
+func (p *Pages) failedReleases(ctx context.Context, v signedInUser, machines []wire.Machine) (map[string][]string, error) {
+	list, err := p.readReleasesAmong(ctx, v, func(count func(wire.Machine)) error {
+		for _, m := range machines {
+			count(m)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	failed := map[string][]string{}
+	for _, release := range list.Releases {
+		for _, m := range release.stranded[releasestate.Failed] {
+			failed[m.ID] = append(failed[m.ID], release.Latest.Name)
+		}
+	}
+	return failed, nil
+}
+
+// readReleasesAmong is like readReleases, but considers only the machines that eachMachine passes to count.
+func (p *Pages) readReleasesAmong(ctx context.Context, v signedInUser, eachMachine func(count func(wire.Machine)) error) (*releaseList, error) {
 	now := p.Now()
 	found, err := p.Store.Releases(ctx, v.requester(), now)
 	if err != nil {
@@ -241,8 +272,7 @@ func (p *Pages) readReleases(ctx context.Context, v signedInUser) (*releaseList,
 		}
 	}
 
-	err = p.Store.EachMachine(ctx, func(row *machine.Row) error {
-		m := row.View(p.MachinePolicy, p.Store.Epoch(), now)
+	err = eachMachine(func(m wire.Machine) {
 		for _, has := range m.Releases {
 			inUse[has.Name] = true
 		}
@@ -250,7 +280,6 @@ func (p *Pages) readReleases(ctx context.Context, v signedInUser) (*releaseList,
 		for _, release := range out.Releases {
 			release.countMachine(&m, lacked)
 		}
-		return nil
 	})
 
 	out.Releases = slices.DeleteFunc(out.Releases, func(r *shownRelease) bool { return !inUse[r.Latest.Name] })

@@ -93,6 +93,8 @@ func TestPagesShowRelease(t *testing.T) {
 
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release till=v4 role=kiosk active")
 	b.do("GET", "/machines", nil).shows(t, http.StatusOK, "unhealthy release/till=v4 fails 0s ago till=v4")
+	b.do("GET", "/machines?name=kiosk-003,kiosk-008", nil).shows(t, http.StatusOK, "kiosk-003 present running failed release till failed",
+		"kiosk-008 present running ready")
 	overview := b.do("GET", "/", nil)
 	overview.shows(t, http.StatusOK, "Failed orders 4 release till=v4 on kiosk-004, kiosk-005, kiosk-006 and 1 more exit code 1 in the verify phase, undone")
 	overview.shows(t, http.StatusOK, "Failed to install till 4 kiosk-003 failed", "Behind on till, with no order 1 kiosk-100 behind",
@@ -187,6 +189,11 @@ func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
 	b.reach("many-overview", "release till=v4 on", click("button.main"))
 	b.reach("many-releases", "193 current", click(`nav a[href="/releases"]`))
 	b.reach("many-machines", "release/till=v4 fails", click(`nav a[href="/machines"]`))
+	b.reach("failed-release", "release till failed", chromedp.Navigate(s.srv.URL+"/machines?name=kiosk-003"))
+	if green, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](`!!document.querySelector("tbody .is-ready")`)); err != nil || green {
+		t.Errorf("a machine whose release failed is shown as ready (%v)", err)
+	}
+	b.reach("failed-machine", "release till failed", click("tbody a"))
 	b.reach("many-batches", "role=kiosk", click(`nav a[href="/batches"]`))
 	b.reach("many-batch", "194 succeeded", click("tbody a"))
 }

@@ -37,7 +37,9 @@ func TestRepeatedDecisionShowsFirstResult(t *testing.T) { // R7
 		all.Wait()
 
 		form.Set("decision", other)
-		for _, a := range append(taps[:], b.do("POST", pathDecide, form), b.do("POST", pathLook, form)) {
+		b.do("POST", pathDecide, form).shows(t, http.StatusConflict, "because you had already")
+		form.Del("decision")
+		for _, a := range append(taps[:], b.do("POST", pathLook, form)) {
 			if a.StatusCode != http.StatusOK || a.body != taps[0].body {
 				t.Errorf("%s: got status %d and another page: %s", decision, a.StatusCode, a.body)
 			}
@@ -88,4 +90,20 @@ func TestOnlySameBrowserCanRepeatSignIn(t *testing.T) { // R8
 
 	b.do("POST", pathSignOut, url.Values{"token": {b.do("GET", "/approve", nil).token(t)}})
 	b.do("POST", "/web/sign-in", form).shows(t, http.StatusNotFound, "no longer valid")
+}
+
+func TestSignInLinksWorkInSeveralTabs(t *testing.T) { // R8
+	s := newSite(t)
+	b := s.browser()
+	first, second := s.link("dana").Reveal(), s.link("mo").Reveal()
+
+	var tabs []url.Values
+	for _, link := range []string{first, first, second} {
+		tabs = append(tabs, url.Values{"link": {link}, "token": {b.do("GET", "/web/sign-in?link="+link, nil).token(t)}})
+	}
+	for i, form := range tabs {
+		if a := b.do("POST", "/web/sign-in", form); a.StatusCode != http.StatusSeeOther {
+			t.Errorf("tab %d: got status %d, want a session", i+1, a.StatusCode)
+		}
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,9 +26,23 @@ func (p *Pages) showSignInButton(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	// Each form has its own cookie. A tab that is opened from another site sends none, so it would overwrite a shared one.
 	value := rand.Text() + "." + strconv.FormatInt(p.Now().Unix(), 10)
-	p.setCookie(w, cookieForm, value, signInFormLifetime)
+	p.setCookie(w, cookieForm+"-"+value[:8], value, signInFormLifetime)
 	p.render(w, http.StatusOK, pageData{Title: "Sign in", Form: "sign-in", Link: link, Owner: owner, Token: p.deriveCSRFToken("sign-in", []byte(value))})
+}
+
+// maxSignInForms limits how many of a browser's sign-in forms work at the same time.
+const maxSignInForms = 8
+
+// formCookies returns the values of the browser's latest form cookies. Browsers send the oldest first (RFC 6265, section 5.4).
+func formCookies(r *http.Request) (values []string) {
+	for _, c := range r.Cookies() {
+		if strings.HasPrefix(c.Name, cookieForm) {
+			values = append(values, c.Value)
+		}
+	}
+	return values[max(0, len(values)-maxSignInForms):]
 }
 
 // signInFormLifetime is how long the button on the sign-in page works.
@@ -55,8 +70,10 @@ func (p *Pages) showSignInLinkError(w http.ResponseWriter, r *http.Request, link
 
 // signIn handles POST /web/sign-in.
 func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
-	c, err := r.Cookie(cookieForm)
-	if err != nil || r.ParseForm() != nil || !p.passesCSRFCheck(r, p.deriveCSRFToken("sign-in", []byte(c.Value))) {
+	formErr := r.ParseForm()
+	cookies := formCookies(r)
+	own := slices.IndexFunc(cookies, func(value string) bool { return p.passesCSRFCheck(r, p.deriveCSRFToken("sign-in", []byte(value))) })
+	if formErr != nil || own < 0 {
 		p.render(w, http.StatusForbidden, pageData{
 			Title:   "Sign in",
 			Form:    "how",
@@ -67,7 +84,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 
 	link, now := r.PostFormValue("link"), p.Now()
-	linkDigest, session := secret.FromString(link).Digest(), p.sessionFor(c.Value, link)
+	linkDigest, session := secret.FromString(link).Digest(), p.sessionFor(cookies[own], link)
 	if _, err := p.Store.SignInLinkOwner(r.Context(), linkDigest, now); err != nil { // its key may have expired since the button was shown
 		p.showSignInLinkError(w, r, link, err)
 		return
@@ -90,23 +107,20 @@ func (p *Pages) sessionFor(formCookie, link string) secret.Text {
 
 // repeatSignIn responds as to a successful sign-in if this browser has just used the link, and reports whether it has.
 func (p *Pages) repeatSignIn(w http.ResponseWriter, r *http.Request, link string) bool {
-	c, err := r.Cookie(cookieForm)
-	if err != nil {
-		return false
-	}
+	for _, value := range formCookies(r) {
+		_, stamp, _ := strings.Cut(value, ".")
+		shownAt, err := strconv.ParseInt(stamp, 10, 64)
+		if err != nil || p.Now().Sub(time.Unix(shownAt, 0)) >= repeatWindow {
+			continue
+		}
 
-	_, stamp, _ := strings.Cut(c.Value, ".")
-	shownAt, err := strconv.ParseInt(stamp, 10, 64)
-	if err != nil || p.Now().Sub(time.Unix(shownAt, 0)) >= repeatWindow {
-		return false
+		session := p.sessionFor(value, link)
+		if _, err := p.Store.BrowserPrincipal(r.Context(), session.Digest(), p.Now()); err == nil {
+			p.enterSession(w, r, session)
+			return true
+		}
 	}
-
-	session := p.sessionFor(c.Value, link)
-	if _, err := p.Store.BrowserPrincipal(r.Context(), session.Digest(), p.Now()); err != nil {
-		return false
-	}
-	p.enterSession(w, r, session)
-	return true
+	return false
 }
 
 func (p *Pages) enterSession(w http.ResponseWriter, r *http.Request, session secret.Text) {
