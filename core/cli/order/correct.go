@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // A retry runs the scripts that were signed. These hints are for the person who has changed a script instead.
@@ -31,6 +32,30 @@ func printChangedScriptRerun(c *command.Call, selection *fanout.Selection, repor
 	}
 
 	c.Notef("if you change a script: %s", line)
+}
+
+// printUsedIDRerun follows the refusal of an ID that was used for another command. It prints the typed command with a new ID, for
+// the machines that neither that command nor this one has changed.
+func printUsedIDRerun(c *command.Call, selection *fanout.Selection, report *fanout.Reporter, id string, targets []batch.Target) {
+	var left []string
+	cancel := ""
+	for _, t := range targets {
+		if t.UsedID == nil || t.UsedID.MayHaveSucceeded {
+			continue
+		}
+		left = append(left, report.MachineLabel(t.Machine))
+		if t.UsedID.Waits {
+			cancel = command.Quote("fleet", "order", "cancel", id) + " &&"
+		}
+	}
+
+	changes := []command.RerunChange{command.WithFlagValue("id", wire.NextCorrectionID(id))}
+	if cancel != "" {
+		changes = append(changes, command.WithShellPrefix(cancel))
+	}
+	if line := selection.RerunCommandFor(c, left, changes...); line != "" && !c.WantsJSON() {
+		c.Notef("to run it only where %s has not succeeded: %s", id, line)
+	}
 }
 
 // printGenericRerunHint is for a command that does not know the command line of the batch.

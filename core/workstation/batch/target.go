@@ -20,6 +20,8 @@ type Target struct {
 	NoOutputUpload bool
 	// ResubmittedAfterStart is true if this command resubmitted an order that had already started.
 	ResubmittedAfterStart bool
+	// UsedID is set if the plane refused the order because its ID was used for something else.
+	UsedID *UsedID
 
 	responseLost bool
 }
