@@ -285,8 +285,13 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 		stop()
 		w.sh(h, "dana", "touch go")
 		w.must("fleet", "order", "wait", "later")
-		w.fails(4, "this batch's output will stay on the machines", "run", "kiosk", "--", "sh", "-c", "exit 4")
+		logged := w.cmd(t.Context(), "fleet", "run", "kiosk", "--", "sh", "-c", "exit 4")
+		if out, _ := logged.CombinedOutput(); logged.ProcessState.ExitCode() != 4 || !strings.Contains(string(out), "output will stay on the machines") {
+			t.Errorf("want a command whose output is a log to run, got %s: %s", logged.ProcessState, out)
+		}
 		w.fails(7, "nothing was submitted", "run", "kiosk", "--fetch", "x", "--", "true")
+		w.fails(7, "nothing was submitted, because the output of kiosk", "run", "kiosk", "--id", "unsaved", "--", "echo", "data")
+		w.fails(5, "", "order", "show", "unsaved")
 		if err := errors.Join(h.PowerCut(t.Context()), h.Start(t.Context())); err != nil {
 			t.Fatal(err)
 		}

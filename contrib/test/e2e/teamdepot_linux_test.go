@@ -53,7 +53,7 @@ func TestTeamWorksWithoutGit(t *testing.T) { // R46, R49
 	stopDepot()
 	boss := dana.newComputer("boss")
 	dana.fails(8, "only after the depot has stored", "team", "add", "boss", "--key", boss.key+".pub", "--invite", dana.dir+"/boss.invite")
-	dana.fails(1, "the command itself ran", "run", "kiosk-north", "--", "true") // the output has no way back
+	dana.must("fleet", "run", "kiosk-north", "--strict=false", "--", "true") // the output has no way back
 	dana.nothing(h, "dana", "grep -F '"+strings.Fields(dana.readFile("boss/.ssh/id_ed25519.pub"))[1]+"' "+dataGlob+"/signers")
 	dana.fails(8, "cannot publish", "team", "rm", "mo")
 	key := strings.Fields(dana.readFile("mo/.ssh/id_ed25519.pub"))[1]

@@ -71,6 +71,9 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 	if err := p.uploadAndAddURLs(ctx, together); err != nil {
 		return err
 	}
+	if err := p.checkOutputCanArrive(pending); err != nil {
+		return err
+	}
 
 	for _, po := range pending {
 		if po.signed.text, err = po.plaintextOrder.TextToSign(); err != nil {
