@@ -61,6 +61,8 @@ type Env struct {
 	// OpenAgent connects to agentd on a machine.
 	OpenAgent OpenAgent
 
+	// AllowDowngrade lets Update replace a newer agent.
+	AllowDowngrade bool
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
 	// RemoveColleagueSSHKeys makes an uninstall remove the colleagues' keys from authorized_keys.

@@ -1,8 +1,10 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"path"
 
 	"fleet.example/fleet/core/fault"
@@ -13,6 +15,13 @@ import (
 	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/agentpath"
 )
+
+// NewerAgentError means that Update has left a working agent alone, because it is newer than the workstation's.
+type NewerAgentError struct{ Installed, Offered string }
+
+func (e *NewerAgentError) Error() string {
+	return fmt.Sprintf("skipped, because it runs %s, which is newer than %s; --yes downgrades it", e.Installed, e.Offered)
+}
 
 // Update installs the workstation's agent and plugins on a machine. The old version is kept for Rollback, and is
 // restored automatically if the new version fails to complete a check-in. If agentd does not answer, Update
@@ -31,11 +40,13 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.InstallResult, 
 func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.InstallResult, error) {
 	doc := m.runner.Result
 	update := steps.NewRequestedUpdate
+	isDown := false
 	if _, err := m.verifyIdentity(ctx); err != nil {
 		if _, down := m.inst.AgentStatus(ctx); down == nil || !m.mayRepairWhileDown(ctx, err) {
 			return doc, err
 		}
 		update = steps.NewAgentDownUpdate
+		isDown = true
 	}
 
 	recipe, err := e.ArtifactComposer.RecipeWithAllPlugins(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.AllowedPluginLosses.Remove...)
@@ -43,7 +54,22 @@ func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Inst
 		return doc, err
 	}
 
-	if err := m.inst.CheckPluginsKept(ctx, recipe.Contents, e.AllowedPluginLosses); err != nil {
+	current, err := m.inst.ReadCurrentVersion(ctx)
+	if err != nil {
+		return doc, err
+	}
+
+	if !e.AllowDowngrade && artifact.IsNewerVersion(current.AgentVersion, recipe.AgentVersion) {
+		if isDown {
+			return doc, fault.New(fault.Refused, "downgrade", "the agent is down, and a repair would downgrade it from %s to %s",
+				current.AgentVersion, recipe.AgentVersion).WithHint("use a newer fleet, or add --yes")
+		}
+		kept := &NewerAgentError{Installed: current.AgentVersion, Offered: recipe.AgentVersion}
+		err := m.runner.RunStep(ctx, "verify", func(context.Context) (bool, string, error) { return true, kept.Error(), nil })
+		return doc, cmp.Or(err, error(kept))
+	}
+
+	if err := current.CheckPluginsKept(recipe.Contents, m.inst.ManagerName(), e.AllowedPluginLosses); err != nil {
 		return doc, err
 	}
 

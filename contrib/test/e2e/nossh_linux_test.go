@@ -112,6 +112,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	if orders := w.must("fleet", "order", "ls", "--machine", "near", "--jsonl"); orders != "" {
 		t.Errorf("a machine with SSH has got an order: %s", orders)
 	}
+	w.fails(0, "far: skipped, because it runs 900.0.0", "update", "far", "--or-order")
 	atFar.gets("older.sh", w.repacked("899.0.0"))
 	atFar.types(`$agentd update --no-downgrade --signed-by '`+w.readFile("artifact-key.pub")+`' older.sh`, 9, "keeps version 900.0.0")
 	for range 2 {

@@ -384,7 +384,7 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 		})
 	}
 	wg.Wait()
-	w.with(older, func() { w.must("fleet", "update", "box") })
+	w.with(older, func() { w.must("fleet", "update", "box", "--yes") })
 	w.runs("box", "8.3.0")
 
 	w.startMux()
@@ -481,14 +481,17 @@ func TestUpdateNamesVersionsAndAsksBeforeDowngrade(t *testing.T) { // R4
 	prints("box", "ls", "--agent-version", "900.0.0")
 
 	w.with(older, func() {
-		prints(`"changes":[{"field":"version","from":"900.0.0","to":"899.0.0"}]`, "update", "--all", "--dry-run", "--jsonl")
+		prints(`"changes":[{"field":"version","from":"900.0.0","to":"899.0.0"}]`, "update", "--all", "--dry-run", "--jsonl", "--yes")
+		prints("would keep 900.0.0, which is newer", "update", "--all", "--dry-run")
+		prints("skipped, because it runs 900.0.0", "update", "box")
+		prints("skipped, because it runs 900.0.0", "update", "--all", "--or-order", "--canary", "1", "--jsonl")
 		a := w.atTerminal("update", "box")
 		io.WriteString(a.keys, "no\n")
 		if exit := <-a.exit; exit != 9 || !strings.Contains(a.screen.String(), "box from 900.0.0 to 899.0.0") {
 			t.Errorf("want exit 9 after the question, got %d: %s", exit, a.screen.String())
 		}
 		w.runs("box", "900.0.0")
-		prints("downgrades the agent on 1 machine", "update", "box")
+		prints("downgrades the agent on 1 machine", "update", "box", "--yes")
 	})
 	w.runs("box", "899.0.0")
 }

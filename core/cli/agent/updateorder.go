@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
@@ -20,6 +21,10 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	step, err := p.versionChangeFor(agent)
 	if err != nil {
 		return agentmaint.Order{}, err
+	}
+	if p.skips(step) {
+		kept := install.NewerAgentError{Installed: step.from.AgentVersion, Offered: step.to.AgentVersion}
+		return agentmaint.Order{SkipReason: kept.Error()}, nil
 	}
 	if p.opts.overwriteServiceFiles && artifact.IsNewerVersion(step.to.AgentVersion, agent.Version) {
 		// The installed agent runs the order, and may not know the flag.

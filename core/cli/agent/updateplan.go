@@ -11,11 +11,13 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -38,6 +40,7 @@ type updatePlan struct {
 	installer *agentmaint.Installer
 
 	agentByMachineID  map[string]wire.MachineAgent // by machine ID
+	mayDowngrade      bool                         // the user has agreed, or would be asked if this were not a dry run
 	composer          *addplugins.Composer
 	archivePathByHash map[string]string // the archives that were saved for orders, by content hash
 }
@@ -70,7 +73,7 @@ func mayHavePlugin(agents map[string]wire.MachineAgent, plugin string) bool {
 }
 
 // versionChangeFor returns the versions for a machine with this agent. If the error is nil, both are known, and the update
-// is allowed.
+// is allowed or skipped.
 func (p *updatePlan) versionChangeFor(agent wire.MachineAgent) (versionChange, error) {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return versionChange{}, errNoPlatform
@@ -82,12 +85,18 @@ func (p *updatePlan) versionChangeFor(agent wire.MachineAgent) (versionChange, e
 	}
 
 	from := artifact.ContentsReportedByPlane(agent)
+	if step := (versionChange{from, to}); p.skips(step) {
+		return step, nil
+	}
 	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, p.opts.allowedPluginLosses); err != nil {
 		return versionChange{}, err
 	}
 
 	return versionChange{from, to}, nil
 }
+
+// skips reports whether a machine keeps its agent because that is newer.
+func (p *updatePlan) skips(step versionChange) bool { return step.downgrades() && !p.mayDowngrade }
 
 var errNoPlatform = errors.New("the machine has not reported its platform")
 
@@ -101,6 +110,8 @@ func (p *updatePlan) describeDryRun(m lookup.Machine) string {
 		return "would be refused, because " + fault.Of(err).Msg
 	case err != nil:
 		return "would update, but " + fault.Of(err).Msg
+	case p.skips(step):
+		return fmt.Sprintf("would keep %s, which is newer than %s; --yes downgrades it", step.from, step.to.AgentVersion)
 	case len(step.changes()) == 0:
 		return "would keep " + step.to.String()
 	case step.from.String() == step.to.String():
@@ -113,7 +124,17 @@ func (p *updatePlan) describeDryRun(m lookup.Machine) string {
 }
 
 func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	outcome, err := p.installer.RunOnMachine(ctx, one, "updated", p.opts.updateMachine)
+	outcome, err := p.installer.RunOnMachine(ctx, one, "updated",
+		func(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
+			in.AllowDowngrade = p.mayDowngrade
+			return p.opts.updateMachine(ctx, in, link)
+		})
+	if kept, ok := errors.AsType[*install.NewerAgentError](err); ok {
+		skipped := fanout.TextOutcome(one, kept.Error())
+		skipped.JSONDocument = outcome.JSONDocument
+		skipped.NotAttempted = true
+		return skipped, nil
+	}
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred {
 		err = f.WithHint("%s", rewriteHintWithUserArgs(p.env.Call.Call, f.Hint))
 	}
@@ -137,16 +158,23 @@ func rewriteHintWithUserArgs(c *command.Call, hint string) string {
 // Preview says what a dry run would do to a machine, in words and for JSON.
 func (p *updatePlan) Preview(m lookup.Machine) (string, []wire.FieldChange) {
 	step, _ := p.versionChangeFor(p.agentByMachineID[m.ID])
+	if p.skips(step) {
+		return p.describeDryRun(m), nil
+	}
 	return p.describeDryRun(m), step.changes()
 }
 
 // maxNamedDowngrades limits how many machines the downgrade warning names.
 const maxNamedDowngrades = 5
 
-// Confirm warns if the update would downgrade machines. At a terminal it asks whether to continue; a script only gets
-// the warning.
+// Confirm warns if the update would downgrade machines. At a terminal it asks whether to continue. A script without --yes
+// skips those machines.
 func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) error {
 	c := p.env.Call
+	if !p.opts.confirmsDowngrade && !c.CanPrompt() {
+		return nil
+	}
+
 	var older []string
 	for _, m := range machines {
 		if step, _ := p.versionChangeFor(p.agentByMachineID[m.ID]); step.downgrades() {
@@ -164,12 +192,13 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 	}
 
 	c.Notef("this downgrades the agent on %s: %s", phrase.CountWithNoun(len(older), "machine", "machines"), named)
-	if p.opts.confirmsDowngrade || !c.Interactive() || c.WantsJSON() {
+	if p.opts.confirmsDowngrade {
 		return nil
 	}
 
 	agreed, err := c.Confirm(ctx, "Downgrade (yes/no)? ")
 	if err != nil || agreed {
+		p.mayDowngrade = agreed
 		return err
 	}
 

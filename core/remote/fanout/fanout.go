@@ -140,6 +140,8 @@ type Outcome struct {
 	DiscoveredMachine *lookup.Machine
 	// UnsafeToRepeat leaves a failed machine out of the suggested retry, because a second run could run beside the first.
 	UnsafeToRepeat bool
+	// NotAttempted marks a success for which the work was skipped, so that the machine is not a canary.
+	NotAttempted bool
 	// AlreadyPrinted means that the MachineFunc has already printed the result.
 	AlreadyPrinted bool
 	// PrintText prints the result of a single machine as text. If it is nil, fleet prints the name and Description on

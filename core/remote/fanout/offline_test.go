@@ -23,7 +23,7 @@ func TestMistypedSelectorIsNoticedWithoutPlane(t *testing.T) {
 		"site!=Berlin":   {}, // another machine has this value
 	} {
 		unknownKey := !hasAllSelectorKeys(labels, selector)
-		nearMiss := hasMistypedExclusion(wire.MachineFilter{LabelSelector: selector}, selected, labels)
+		nearMiss := hasMistypedExclusion(excludedValues(wire.MachineFilter{LabelSelector: selector}, false), selected, labels)
 		if unknownKey != want.unknownKey || nearMiss != want.nearMiss {
 			t.Errorf("%s: got unknown key %t, near miss %t; want %+v", selector, unknownKey, nearMiss, want)
 		}

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Each letter of a case is a machine: it succeeds (s), fails (f), is unreachable (u), is disabled (d) or has no link (n).
-// The work on each takes one second.
+// Each letter of a case is a machine: it succeeds (s), fails (f), is unreachable (u), is disabled (d), is skipped (k) or has no link
+// (n). The work on each takes one second.
 func TestPartOverSSHKeepsItsPace(t *testing.T) {
 	for _, c := range []struct {
 		machines  string
@@ -34,6 +34,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 		{machines: "fsssn", maxFailed: 1, tried: 1, ordered: 0, seconds: 1},
 		{machines: "dsssn", canary: 1, tried: 4, ordered: 1, seconds: 3},
 		{machines: "dfssn", canary: 1, tried: 2, ordered: 0, seconds: 2},
+		{machines: "kfssn", canary: 1, tried: 2, ordered: 0, seconds: 2},
 		{machines: "ddsn", maxFailed: 1, tried: 3, ordered: 1, seconds: 3},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -55,7 +56,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 				tried++
 				mu.Unlock()
 				<-time.After(time.Second)
-				return Outcome{}, map[string]error{"f": io.EOF, "d": io.ErrClosedPipe, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
+				return Outcome{NotAttempted: o.Name == "k"}, map[string]error{"f": io.EOF, "d": io.ErrClosedPipe, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
 			}
 
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
