@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -494,4 +495,52 @@ func TestUpdateNamesVersionsAndAsksBeforeDowngrade(t *testing.T) { // R4
 		prints("downgrades the agent on 1 machine", "update", "box", "--yes")
 	})
 	w.runs("box", "899.0.0")
+}
+
+func TestRepeatedUpdateJudgesCanary(t *testing.T) { // R4
+	t.Parallel()
+	w, h := newWorldWithSharedHost(t)
+	w.install(h, "dana", "box")
+	w.vendor("bad", "fleet-probe-bad-call-crash")
+	w.must("fleet", "plugin", "install", w.dir+"/fleet-probe-bad-call-crash")
+	const blame = "the update broke probe-bad-call-crash"
+	awaitProbe := func(wantsFailure bool) {
+		t.Helper()
+		w.poll("the state of the probe", func() error {
+			blockers := w.show("box").Readiness.Blockers
+			if fails := wire.FindBlocker(blockers, wire.CodeProbeFailed) != nil; fails != wantsFailure {
+				return fmt.Errorf("got the blockers %v", blockers)
+			}
+			return nil
+		})
+	}
+
+	// The second run finishes the rollback that the interrupted one would have made.
+	first := w.cmd(t.Context(), "fleet", "update", "box", "--canary", "1", "--test-stay-up", "4m")
+	if err := first.Start(); err != nil {
+		t.Fatal(err)
+	}
+	awaitProbe(true)
+	if err := first.Process.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	if first.Wait() == nil {
+		t.Fatal("the interrupted update succeeded")
+	}
+	if r := w.fails(1, blame, "update", "box", "--canary", "1", "--test-stay-up", "1s"); !strings.Contains(r.err, "rolled back") {
+		t.Errorf("want a rollback, got %s", r)
+	}
+	awaitProbe(false)
+
+	// A version that was installed without --canary fails as a canary too, but stays until the user decides.
+	w.must("fleet", "update", "box")
+	for range 2 {
+		w.fails(1, "fleet rollback "+w.show("box").ID, "update", "box", "--canary", "1", "--test-stay-up", "1s")
+	}
+
+	// A probe that failed before an update is not blamed on it, in the first run or the second.
+	w.with(w.repacked("900.0.0"), func() {
+		w.must("fleet", "update", "box")
+		w.must("fleet", "update", "box", "--canary", "1", "--test-stay-up", "1s")
+	})
 }

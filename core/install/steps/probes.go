@@ -2,6 +2,11 @@ package steps
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -9,11 +14,15 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
 // A watched update fails for a probe only if the update is to blame (R4): it changed the probe, and the probe was not
 // failing before. A probe that reports a blocker is working.
+//
+// Every update stores the baseline on the machine before it switches versions, and a watched update that passes deletes it. A
+// later watched update therefore judges a version whose first update was interrupted or not watched.
 
 // rerunTimeout limits an extra run of the probes.
 const rerunTimeout = 45 * time.Second
@@ -22,26 +31,86 @@ const rerunTimeout = 45 * time.Second
 type probeBaseline struct {
 	contents artifact.Contents
 	status   wire.AgentStatus // zero if the agent was down
+	watched  bool             // the update that recorded it had Deps.RequiredUptime
 }
 
-// recordProbeBaseline records the baseline, if the new version will be watched.
-func (op *updater) recordProbeBaseline(ctx context.Context) error {
-	if op.runner.deps.RequiredUptime == 0 {
+// storedBaseline is the content of agentpath.ProbeBaselineFile.
+type storedBaseline struct {
+	Target       string               `json:"target"`  // the ID of the version that the update installs
+	Watched      bool                 `json:"watched"` // the update would have rolled back for a broken probe
+	AgentVersion string               `json:"agent_version"`
+	Plugins      []wire.MachinePlugin `json:"plugins"`
+	Known        bool                 `json:"known"` // FailedProbes is complete
+	FailedProbes []string             `json:"failed_probes"`
+}
+
+const maxStoredBaseline = 256 << 10
+
+// parseBaseline returns nil unless the text is the baseline of an update to the target version.
+func parseBaseline(text []byte, target string) *probeBaseline {
+	var s storedBaseline
+	if json.Unmarshal(text, &s) != nil || s.Target != target {
 		return nil
 	}
+	return &probeBaseline{
+		contents: artifact.Contents{AgentVersion: s.AgentVersion, Plugins: s.Plugins},
+		status:   wire.AgentStatus{Probed: s.Known, FailedProbes: s.FailedProbes},
+		watched:  s.Watched,
+	}
+}
 
+func (b *probeBaseline) format(target string) ([]byte, error) {
+	return json.Marshal(storedBaseline{Target: target, Watched: b.watched, AgentVersion: b.contents.AgentVersion, Plugins: b.contents.Plugins,
+		Known: !b.mayHaveFailedBefore(""), FailedProbes: b.status.FailedProbes})
+}
+
+func (op *updater) baselineFile() string {
+	return path.Join(op.inst.Dirs.Data, agentpath.ProbeBaselineFile)
+}
+
+// loadProbeBaseline reads the baseline that an earlier update to the same version has left, if there is one.
+func (op *updater) loadProbeBaseline(ctx context.Context) error {
+	text, _, err := op.inst.RemoteShell.ReadFile(ctx, op.baselineFile(), maxStoredBaseline)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("cannot read the state of the probes before the update: %w", err)
+	}
+	op.probeBaseline = parseBaseline(text, op.art.ID)
+	return nil
+}
+
+// recordProbeBaseline sets the baseline, and stores it on the machine. It keeps an earlier one if the new version already runs.
+func (op *updater) recordProbeBaseline(ctx context.Context) error {
 	current, err := op.inst.ReadCurrentVersion(ctx)
 	if err != nil {
 		return err
 	}
 
+	watched := op.runner.deps.RequiredUptime > 0
 	status, err := op.inst.AgentStatus(ctx)
-	if err == nil && !status.Probed { // the agent has just started, as after a rollback
+	if current.ID == op.art.ID || status.ArtifactHash == op.art.ID {
+		return op.loadProbeBaseline(ctx)
+	}
+	if err == nil && !status.Probed && watched { // the agent has just started, as after a rollback
 		status = op.inst.rerunProbes(ctx, status)
 	}
 
-	op.probeBaseline = &probeBaseline{contents: current.Contents, status: status}
+	op.probeBaseline = &probeBaseline{contents: current.Contents, status: status, watched: watched}
+	text, err := op.probeBaseline.format(op.art.ID)
+	if err == nil {
+		_, err = op.inst.RemoteShell.WriteFile(ctx, op.baselineFile(), text, 0o600, false)
+	}
+	if err != nil { // only a repeated update needs the file
+		op.inst.deps.Verbosef("cannot record the state of the probes: %v", err)
+	}
 	return nil
+}
+
+// forgetProbeBaseline keeps a probe that fails later from being blamed on a version that has passed.
+func (op *updater) forgetProbeBaseline(ctx context.Context) error {
+	if op.probeBaseline == nil {
+		return nil
+	}
+	return op.inst.RemoteShell.Remove(ctx, false, op.baselineFile())
 }
 
 // checkNoProbeBroke returns an error if the update has broken a probe.

@@ -58,3 +58,22 @@ func TestUpdateFailsOnlyForProbeThatItBroke(t *testing.T) { // R4
 		})
 	}
 }
+
+func FuzzParseBaseline(f *testing.F) {
+	f.Add([]byte(`{"target":"v2","watched":true,"agent_version":"1","known":true,"failed_probes":["till"]}`))
+	f.Add([]byte(`{"target":"v2","known":false}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		first := parseBaseline(text, "v2")
+		if first == nil {
+			return
+		}
+		again, err := first.format("v2")
+		if err != nil {
+			t.Fatal(err)
+		}
+		second := parseBaseline(again, "v2")
+		if second == nil || second.mayHaveFailedBefore("till") != first.mayHaveFailedBefore("till") || parseBaseline(again, "v3") != nil {
+			t.Errorf("%s became %s", text, again)
+		}
+	})
+}

@@ -41,7 +41,10 @@ func (op *updater) checkStaysUp(ctx context.Context, ranBefore bool) error {
 		if err := watch.run(ctx, period); err != nil {
 			return false, period.String(), err
 		}
-		return false, period.String(), op.checkNoProbeBroke(ctx)
+		if err := op.checkNoProbeBroke(ctx); err != nil {
+			return false, period.String(), err
+		}
+		return false, period.String(), op.forgetProbeBaseline(ctx)
 	})
 }
 

@@ -106,6 +106,7 @@ const (
 	ReleaseChecksDir       = "release-checks"  // the scripts that verify these versions
 	ReleaseFilesDir        = "release-files"   // the archives of the current and previous versions
 	SkippedVersionFile     = "held"            // names a failed or rolled-back version, which automatic updates skip
+	ProbeBaselineFile      = "probe-baseline"  // the probes before the last update, until a canary has been judged by them
 	RollbackRecordFile     = "rolled-back"     // names the version that the last rollback left, and the one that it restored
 	CrashGuardFile         = "guard"           // the script that the service runs around agentd; see package crashguard
 	NoRelaysFile           = "no-meetings"     // while this file exists, the machine refuses relays
