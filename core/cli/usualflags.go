@@ -54,7 +54,7 @@ var shortHelpFlags = map[string][]command.BriefHelpFlag{
 	"update": {
 		{Name: "l", Text: "select machines by label, such as env=prod"},
 		{Name: "all", Text: "select every machine"},
-		{Name: "or-order", Text: "queue an order if SSH is unavailable"},
+		{Name: "or-order", Text: "also queue orders for linked machines that are down"},
 		{Name: "canary", Text: "continue only after N machines succeed"},
 		{Name: "parallel", Text: "update at most N machines at a time"},
 		{Name: "wait", Text: "wait up to 5 minutes for sessions to end"},

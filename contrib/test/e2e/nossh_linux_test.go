@@ -82,7 +82,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	was := w.show("far").Agent.Version
 	atFar := console{w, far, "dana", dataGlob}
-	w.fails(2, "--expires needs --or-order", "update", "--all", "--expires", "1h")
+	w.fails(2, "--expires needs --or-order", "update", "--all", "--or-order=false", "--expires", "1h")
 
 	next := w.repacked("900.0.0")
 	w.with(next, func() { w.fails(3, "require a depot", "update", "far", "--or-order") })

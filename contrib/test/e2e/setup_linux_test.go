@@ -298,7 +298,7 @@ fleet run kiosk --file prices.txt -- cat prices.txt`, w.sh(server, "dana", "cat 
 	w.sh(kiosk, "dana", "cd; /opt/fleet/fleet run kiosk --file prices.txt -- cat prices.txt | grep tea") // the plane now hands over the former URL
 }
 
-func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {
+func TestUpkeepOrdersMachinesWithoutLink(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	kiosk := w.host(lab.HostSpec{Name: "kiosk"})
@@ -319,7 +319,8 @@ func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {
 		}
 	}
 
-	w.fails(5, "add --or-order", "restart", "kiosk")
+	w.must("fleet", "restart", "kiosk")
+	w.fails(5, "add --or-order", "uninstall", "kiosk")
 	ends(5, "no SSH destination", "restart", "kiosk", "--or-order=false")
 	ends(5, `fleet run kiosk -- sh -c '"$FLEET_AGENTD" proxy show'`, "proxy", "show", "kiosk")
 	ends(3, "1 failed", "restart", "kiosk", "box")

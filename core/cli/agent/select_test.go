@@ -76,7 +76,7 @@ func TestDryRunOfSSHCommands(t *testing.T) {
 	run, asked := listing(t)
 	for _, verb := range []string{"update", "rollback", "uninstall"} {
 		*asked = nil
-		out, errOut, exit := run(verb, "--all", "--dry-run", "--jsonl")
+		out, errOut, exit := run(verb, "--all", "--or-order=false", "--dry-run", "--jsonl")
 		*asked = slices.DeleteFunc(*asked, func(request string) bool { return request == "POST "+wire.PathResolve }) // update asks for the versions
 		if exit != fault.Partial || strings.Count(out, `"status":"dry_run","machine_id":`) != 2 ||
 			!strings.Contains(out, `"name":"box-c","ok":false,"exit":5,"error":{"code":"no_destination"`) ||
@@ -103,7 +103,7 @@ func TestSSHCommandsSelectMachines(t *testing.T) {
 		{"rollback --all --yes", fault.Usage, "unknown flag --yes"},
 		{"rollback --all --parallel 0", fault.Usage, "--parallel must be at least 1"},
 		{"rollback box --dry-run", fault.NotFound, "did you mean box-a or box-b or box-c?"},
-		{"update box-c", fault.NotFound, "no SSH destination is known for box-c"},
+		{"update box-c --or-order=false", fault.NotFound, "no SSH destination is known for box-c"},
 		{"update box-x", fault.NotFound, `no machine "box-x"`},
 		{"uninstall --all", fault.Usage, "needs --yes"},
 		{"uninstall -l env=prod", fault.Usage, "needs --yes"},

@@ -33,7 +33,7 @@ type uninstallOptions struct {
 var uninstallSpec = fanout.CommandSpec{DryRunVerb: "uninstall", NeedsSSHLink: true, Destructive: true, QueuesTeamChanges: true}
 
 func uninstallCommand(b installenv.Build) *command.Command {
-	opts := new(uninstallOptions)
+	opts := &uninstallOptions{orderFallback: agentmaint.Options{ScriptsNeedFlag: true}}
 	return &command.Command{
 		Name:        "uninstall",
 		ArgsUsage:   "MACHINE…|SELECTOR|HOST",
@@ -52,9 +52,10 @@ files of workspaces created with --root. Commands in running sessions continue, 
 longer attach to them. The flag also deletes your files beside a workspace, and unsaved work from
 removed workspaces. Without it, both stay on the machine.
 
-fleet asks before it chooses an order by itself, because reinstalling needs access to the machine.
+` + agentmaint.OrOrderHelp + `
 
-` + agentmaint.OrOrderHelp,
+Reinstalling needs access to the machine, so fleet asks before it chooses an order by itself. A
+script needs --or-order.`,
 		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orderFallback.Flags(), command.Flags{
 			command.Bool(&opts.removeAuthorizedKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),

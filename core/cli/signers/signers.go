@@ -22,7 +22,7 @@ team rm instead.
 
 A signer with full access can also sign a new URL or root certificate for the plane (fleet
 rotate url, fleet rotate ca). The plane cannot change the signers, so add and rm connect over
-SSH, or queue a signed order with --or-order.`,
+SSH, or queue a signed order.`,
 		Sub: []*command.Command{listCommand(b), addCommand(b), removeCommand(b)},
 	}
 }

@@ -3,6 +3,7 @@ package agentmaint
 import (
 	"context"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/command"
@@ -70,9 +71,13 @@ func (o *Options) ParseSelection(c *command.Call, spec fanout.CommandSpec) (*fan
 // RunChange makes a change on the selected machines, and prints the results.
 func (o *Options) RunChange(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
 	sel.CanaryFlag = o.canary
+	r := &orderFallbackRun{opts: o, call: c, sel: sel, change: change, ordersOnlyUnlinked: !o.FallsBackToOrder}
+	defer r.close()
+	if err := o.orderExpiry.ParseInto(&r.orderExpiry, time.Now()); err != nil {
+		return err
+	}
 	if o.FallsBackToOrder {
-		r := &orderFallbackRun{opts: o, call: c, sel: sel, change: change}
-		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.ResolveMachines(ctx, c, r.findMachine) })
+		return r.resolveAndRun(ctx)
 	}
 
 	find := fanout.ResolveMachine
@@ -92,8 +97,15 @@ func (o *Options) RunChange(ctx context.Context, c *factory.Call, sel *fanout.Se
 		if err := confirmDestructiveOrders(ctx, c.Call, sel, machines); err != nil {
 			return err
 		}
-		r := &orderFallbackRun{opts: o, call: c, sel: sel, change: change, ordersOnlyUnlinked: true}
-		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
+		err := r.prepare(ctx, machines)
+		if err == nil {
+			r.skipRenamed(ctx, machines)
+			return r.run(ctx, machines)
+		}
+		if ctx.Err() != nil || !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link != nil }) {
+			return err
+		}
+		c.Notef("fleet: cannot queue orders for the machines without a link: %s", fault.Of(err).Msg) // the others need no plane
 	}
 
 	planned, isPlanned := change.(PlannedChange)

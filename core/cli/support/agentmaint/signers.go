@@ -10,13 +10,14 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // NewChangeTimestampFlag returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
 // order cannot undo a later removal (R37).
 func NewChangeTimestampFlag() string {
-	return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10)
+	return batch.ChangeTimestampFlag + strconv.FormatInt(time.Now().UnixMilli(), 10)
 }
 
 // AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
