@@ -53,7 +53,9 @@ func TestSelectionAsksBeforeOpeningManyRelays(t *testing.T) {
 		{"exec --all --or-depot -- uptime", "", false, fault.Partial, "pi-12 is absent"},
 		{"exec --all --except pi-1 -- uptime", "", false, fault.Partial, "to connect through the depot; --reachable"},
 		{"exec --all --dry-run -- uptime", "", false, fault.Partial, "11 ok, 1 failed"},
-		{"exec --all --json -- uptime", "", false, fault.Partial, "add --or-depot"},
+		{"exec --all --json -- uptime", "", false, fault.Partial, "pi-12 is absent"},
+		{"exec --all --strict -- uptime", "", false, fault.Partial, "pi-12 is absent"},
+		{"exec --all --no-input -- uptime", "", false, fault.Partial, "pi-12 is absent"},
 		{"exec --all --reachable --ignore-missing -- uptime", "", false, 0, "skipped machines without a link"},
 		{"exec --all --or-depot=false -- uptime", "", false, fault.Partial, "no SSH destination"},
 	} {
@@ -71,7 +73,7 @@ func TestSelectionAsksBeforeOpeningManyRelays(t *testing.T) {
 	}
 }
 
-func TestOnlyUserRelaysWithRedirectedStreams(t *testing.T) {
+func TestScriptRelaysByDefault(t *testing.T) {
 	p := planeWithoutLinks(t)
 	token := p.Home + "/token"
 	if err := os.WriteFile(token, []byte("fs_session\n"), 0o600); err != nil {
@@ -79,26 +81,25 @@ func TestOnlyUserRelaysWithRedirectedStreams(t *testing.T) {
 	}
 
 	for _, tc := range []struct {
-		args                string
-		hasTerminal, relays bool
+		args   string
+		relays bool
 	}{
-		{"pi-1", true, true},
-		{"pi-1", false, false},
-		{"pi-1 --strict", true, false},
-		{"pi-1 --no-input", true, false},
-		{"pi-1 --token-file " + token, true, false},
-		{"pi-1,pi-2", true, false},
-		{"pi-1,pi-2 --or-depot --token-file " + token, false, true},
+		{"pi-1", true},
+		{"pi-1 --strict", true},
+		{"pi-[1-11]", true},
+		{"pi-1,pi-2 --token-file " + token, true},
+		{"pi-1 --or-depot=false", false},
+		{"pi-1,pi-2 --or-depot=false", false},
 	} {
 		var screen strings.Builder
-		std := command.IO{Stdin: strings.NewReader(""), Stdout: &screen, Stderr: &screen, Getenv: p.Getenv, HasControllingTerminal: func() bool { return tc.hasTerminal }}
+		std := command.IO{Stdin: strings.NewReader(""), Stdout: &screen, Stderr: &screen, Getenv: p.Getenv}
 		cli.Main(strings.Fields("fleet drain --dry-run "+tc.args), std, installenv.Build{})
 		want := "no SSH destination is known"
 		if tc.relays {
 			want = "would drain"
 		}
 		if !strings.Contains(screen.String(), want) {
-			t.Errorf("%s with controlling terminal %v: want %q, got:\n%s", tc.args, tc.hasTerminal, want, screen.String())
+			t.Errorf("%s: want %q, got:\n%s", tc.args, want, screen.String())
 		}
 	}
 }

@@ -34,10 +34,6 @@ To move files:
   fleet cp            now, to or from machines that are online, like scp
   fleet run --fetch   from online or offline machines; --file sends files
 
-To reach a machine without SSH from a script:
-  --or-depot          connects now: for exec, shell, cp and forward
-  --or-order          queues an order: for update, restart and uninstall
-
 To remove a machine:
   fleet uninstall     removes the agent, and the record at the plane
   fleet delete        removes only the record, if the machine is lost or dead
@@ -59,8 +55,6 @@ var similarCommandNotes = map[string]string{
 	"team rm":   "To delete the account at the plane afterwards, use fleet person rm.",
 	"person rm": "To remove a user's keys from the machines, first use fleet team rm.",
 	"cp":        "For machines that may be offline, use fleet run with --file or --fetch.",
-	"shell":     "Without SSH, scripts use --or-depot. Commands such as update have --or-order.",
-	"update":    "Without SSH, use --or-order. Commands such as fleet shell have --or-depot.",
 }
 
 // addSimilarCommandNotes prepends each command's line from similarCommandNotes to its help text. "prefix" holds the names

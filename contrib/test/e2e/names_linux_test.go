@@ -223,14 +223,14 @@ func (w *namesWorld) refusesMovedNameWithoutDepot() {
 	for _, u := range colleagues {
 		u.ageNames()
 		for range 2 { // the second command does not try the depot
-			u.fails(2, "cannot reach the depot to confirm that the name has moved", "exec", "-n", "--or-depot", "db", "--", "whoami")
+			u.fails(2, "cannot reach the depot to confirm that the name has moved", "exec", "-n", "db", "--", "whoami")
 		}
 	}
 
 	withoutDepot("rename", "db", "spare")
 	withoutDepot("rename", "retired", "db")
 	for _, u := range colleagues {
-		if r := u.run("fleet", "exec", "-n", "--or-depot", "db", "--", "whoami"); w.overSSH && r.out != "fourth\n" {
+		if r := u.run("fleet", "exec", "-n", "db", "--", "whoami"); w.overSSH && r.out != "fourth\n" {
 			w.t.Errorf("%s after the name moved back: got %s, want the same machine as before", u.name, r)
 		}
 	}
@@ -299,7 +299,7 @@ func (w *namesWorld) askAll(check func(nameUser, result)) {
 			}
 		}
 
-		args := []string{"--strict", "exec", "-n", "--or-depot", "db", "--", "whoami"}
+		args := []string{"--strict", "exec", "-n", "db", "--", "whoami"}
 		r := u.run("fleet", args...)
 		if len(u.teamState("name-check-*.failed")) > 0 { // on a busy computer, the depot can take over three seconds
 			u.ageNames()

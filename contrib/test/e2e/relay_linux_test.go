@@ -117,7 +117,7 @@ func (s *typedShell) ends(words string) {
 func TestRelayReachesMachineWithoutSSH(t *testing.T) { // R50
 	t.Parallel()
 	w, h, restartDepot := newRelayWorld(t, func(*world) []string { return nil })
-	w.fails(255, "add --or-depot", "exec", "kiosk", "--", "true")
+	w.fails(255, "no SSH destination", "exec", "kiosk", "--or-depot=false", "--", "true")
 	w.fails(9, "over a relayed connection", "stop", "kiosk", "--via-depot")
 
 	shell := w.typing("shell", "kiosk")

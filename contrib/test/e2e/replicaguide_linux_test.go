@@ -49,7 +49,7 @@ planed setup --restore /var/backups/fleet-server/latest.backup --unpack restored
 
 	// Now only the replica without a depot answers on port 443.
 	w.sh(first, "root", "systemctl stop planed")
-	laptop.shows("v1 pepper", "exec", "-n", "--or-depot", "kiosk", "--", "cat", "/root/has")
+	laptop.shows("v1 pepper", "exec", "-n", "kiosk", "--", "cat", "/root/has")
 	w.setup(first, 0, "as the service depotd", "")
 
 	// This machine is newer than the backup, so only the database knows it.

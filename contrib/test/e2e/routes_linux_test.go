@@ -56,12 +56,11 @@ var everydayLines = []everydayLine{
 	{line: `fleet run $M --file menu.txt -- uptimee`, exit: 127, says: "uptimee"},
 	{line: `fleet run $M --file menu.txt --dir /nowhere -- true`, exit: 127, says: "/nowhere"},
 	{line: `fleet run $M --json -- uptimee | grep -c 'uptimee: executable file not found'`, says: "1\n"},
-	{line: `setsid -w fleet exec $M --or-depot --strict --no-input -- echo hello`, says: "hello\n"},
+	{line: `setsid -w fleet exec $M -- echo hello`, says: "hello\n"},
+	{line: `setsid -w fleet exec $M --strict --no-input -- echo hello`, says: "hello\n"},
+	{line: `setsid -w fleet exec "$M*" -- true`, says: "1 ok"},
 
-	{line: `setsid -w fleet exec $M -- true`, differs: "a command without a terminal must opt in", relayedExit: 255, relayedSays: "add --or-depot"},
-	{line: `fleet exec $M --strict -- true`, differs: "a strict script must opt in", relayedExit: 255, relayedSays: "add --or-depot"},
-	{line: `fleet exec $M --no-input -- true`, differs: "--no-input must opt in", relayedExit: 255, relayedSays: "add --or-depot"},
-	{line: `fleet exec "$M*" -- true`, says: "1 ok", differs: "a redirected selection must opt in", relayedExit: 3, relayedSays: "add --or-depot"},
+	{line: `fleet exec $M --or-depot=false -- true`, differs: "relaying is off", relayedExit: 255, relayedSays: "no SSH destination"},
 	{
 		line:        `fleet stop $M --dry-run`,
 		says:        "would stop",
@@ -130,12 +129,12 @@ func TestBothRoutesBehaveAlike(t *testing.T) {
 		if !slices.IsSorted(order) || at("has never checked in") < 0 {
 			t.Errorf("want web before kiosk, and no wait for the absent machine, got:\n%s", screen)
 		}
-		w.typing("exec", "web,kiosk", "--strict", "--", "true").ends("1 ok, 1 failed")
+		w.typing("exec", "web,kiosk", "--strict", "--", "true").ends("2 ok")
 	})
 
-	t.Run("--or-depot in a script", func(t *testing.T) {
+	t.Run("selection in a script", func(t *testing.T) {
 		w := w.as(t)
-		w.must("fleet", "exec", "web,kiosk", "--or-depot", "--", "true")
+		w.must("fleet", "exec", "web,kiosk", "--", "true")
 		if shown := w.must("fleet", "show", "web"); strings.Contains(shown, "still open") {
 			t.Errorf("the linked machine was relayed:\n%s", shown)
 		}

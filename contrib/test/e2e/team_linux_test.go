@@ -354,7 +354,7 @@ func (team *teamOfThree) hostileRepositoryChangesNothing() {
 	mo.git("-C", mo.checkout, "checkout", "-q", "HEAD~")
 	admin := mo.status().Admin
 	mo.must("fleet", "team", "forget")
-	mo.fails(255, "no SSH destination", "exec", "sleeper", "--", "true")
+	mo.fails(255, "no SSH destination", "exec", "sleeper", "--or-depot=false", "--", "true")
 	mo.must("fleet", "team", "use", mo.checkout, "--team-admin", admin, "-i", mo.key)
 	r := mo.fails(9, "the depot does not have the member list", "team", "sync")
 	if !strings.Contains(r.err, "the machine rejected the member list") || !strings.Contains(r.err, "0 ok, 3 failed") {

@@ -78,7 +78,7 @@ func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
 const shellIsRunning = "kill -0 $(cat ~/shell.pid)"
 
 func (w *world) openIdleShell(machine string) {
-	w.must("fleet", "exec", machine, "--or-depot", "--detach", "-t", "--", "sh", "-c", "echo $$ >~/shell.pid; exec sh")
+	w.must("fleet", "exec", machine, "--detach", "-t", "--", "sh", "-c", "echo $$ >~/shell.pid; exec sh")
 }
 
 // setUpAndMove sets up a server on port 8443, moves its plane to port 443, and closes the first port. It returns the

@@ -27,7 +27,7 @@ order output to it, encrypted for your workstation and those of your team. fleet
 order output read the output from the depot when a machine is not reachable over SSH. Machines
 need no configuration, and the plane does not know about the depot. The depot also transfers
 files for fleet run --file and --fetch. The built-in depot can relay fleet shell, cp, forward
-and other commands to a machine without a link: see --or-depot.
+and other commands to a machine without a link.
 
 Run fleet depot serve on a server, then run the command it prints on your workstation. An
 S3-compatible bucket also works: see fleet help depot use.`,

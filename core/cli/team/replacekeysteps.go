@@ -112,7 +112,7 @@ func (r *keyReplacement) warnOfRelayedSessions() error {
 	if len(unlinked) > 0 {
 		slices.Sort(unlinked)
 		r.call.Notef("fleet: warning: sessions that the old key started on machines without a link will be terminated: %s; "+
-			"to see them: fleet sessions --all --running --or-depot", phrase.JoinNamesTruncated(unlinked))
+			"to see them: fleet sessions --all --running", phrase.JoinNamesTruncated(unlinked))
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ type RelayOptions struct {
 // Flags returns the flags that RelayOptionsOf reads.
 func (o *RelayOptions) Flags() command.Flags {
 	return command.Flags{
-		command.Bool(&o.FallBackToDepot, "or-depot", "connect through the depot to machines that have no link; the default in a terminal").
+		command.Bool(&o.FallBackToDepot, "or-depot", "relay to machines that have no link, without asking; =false turns relaying off").
 			Env("FLEET_OR_DEPOT").TrackSet(&o.FallBackGiven),
 		command.Bool(&o.ViaDepot, "via-depot", "connect through the depot instead of using the machine's link").Env("FLEET_VIA_DEPOT"),
 		command.String(&o.SignKeyFile, "sign-key", "", "request a relayed connection with the SSH key in `FILE` instead of your login key"),

@@ -239,7 +239,7 @@ func (f *Facts) neverCheckedInSteps(m exampleMachine) []remedy.Step {
 func (f *Facts) canConnect(m exampleMachine) bool { return m.sshHost != "" || f.CanRelay }
 
 // connectArgs returns the arguments for a command that connects to the machine. Without a link, it adds --via-depot,
-// because fleet relays automatically only in a terminal.
+// which works even if the user has turned automatic relays off.
 func (m exampleMachine) connectArgs(verb string) []string {
 	if m.sshHost == "" {
 		return []string{verb, m.nameOrIDArg, "--via-depot"}

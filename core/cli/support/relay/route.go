@@ -24,42 +24,29 @@ type routeInputs struct {
 	relayFallbackDisabled bool // --or-depot=false
 
 	hasLink  bool
-	hasDepot bool
+	canRelay bool // there is a depot, and the caller may use it
 
 	inSelection      bool // the machine is part of a selection
 	isSmallSelection bool // the selection is small, and its command sets fanout.CommandSpec.RelaysSmallSelection
-
-	scripted    bool // a job, a token, a limited key, --strict or --no-input
-	hasTerminal bool // the process has a controlling terminal
-	interactive bool // see command.Call.Interactive
+	interactive      bool // see command.Call.Interactive
 }
 
-// chooseRoute uses a machine's link if it has one, and otherwise a relay. Scripts get a relay only if they ask for it.
+// chooseRoute uses a machine's link if it has one, and otherwise a relay.
 func chooseRoute(s routeInputs) route {
 	switch {
 	case s.forceRelay:
 		return overRelay
 	case s.hasLink, s.relayFallbackDisabled:
 		return overLink
-	case s.relayIfUnlinked:
-		return overRelay
-	case !s.hasDepot:
-		return overLink
-	case s.isAttended():
-		return overRelay
-	case s.scripted:
-		return overLink
-	case s.inSelection && s.interactive: // fleet can ask before it opens many relays
-		return overRelay
-	case !s.inSelection && s.hasTerminal:
+	case s.relayIfUnlinked, s.canRelay:
 		return overRelay
 	}
 
 	return overLink
 }
 
-// isAttended reports whether someone is typing a command that needs only a few relays. Such a command relays even with a
-// token or --strict, and after SSH rejects a team member's login.
+// isAttended reports whether someone is typing a command that needs only a few relays. Such a command also relays
+// after SSH rejects a team member's login.
 func (s routeInputs) isAttended() bool {
 	return s.interactive && (!s.inSelection || s.isSmallSelection)
 }
@@ -80,11 +67,10 @@ func (m *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bo
 		return s
 	}
 
-	s.hasTerminal = c.HasControllingTerminal()
-	if s.interactive || s.hasTerminal {
-		chosen, err := c.Factory.RelayDepotLocation()
-		s.hasDepot = err != nil || chosen != nil // the relay reports the error
-		s.scripted = c.Strict || c.PromptsDisabled() || !c.Factory.ActsAsUser()
+	chosen, err := c.Factory.RelayDepotLocation()
+	s.canRelay = err != nil || chosen != nil // the relay reports the error
+	if p, err := c.Factory.Plane(); err == nil && p.Login().HasLimitedKey() {
+		s.canRelay = false
 	}
 
 	return s

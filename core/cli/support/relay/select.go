@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
@@ -62,11 +61,6 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
-	}
-
-	if p.Login().HasLimitedKey() && !cmdflags.RelayOptionsOf(c.Call).FallBackToDepot {
-		skipAsUnlinked(c, machines)
-		return nil
 	}
 
 	if _, err := relayDepot(c); err != nil {
@@ -148,56 +142,23 @@ func presenceOrStopped(row wire.Machine) string {
 	return row.Presence
 }
 
-// consent is what a command needs before it opens new relays for a selection.
-type consent string
-
-const (
-	proceed consent = "proceed"
-	askUser consent = "ask"
-	refuse  consent = "refuse"
-)
-
-func consentFor(newRelays int, orDepot, canAsk bool) consent {
-	switch {
-	case orDepot, newRelays <= maxUnpromptedRelays:
-		return proceed
-	case canAsk:
-		return askUser
-	}
-	return refuse
-}
-
-// confirmRelays announces the new relays, or asks first if there are many. It returns an error if the user declines.
+// confirmRelays announces the new relays, or first asks a user if there are many. It returns an error if the user declines.
 func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machine) error {
 	var labels []string
 	for _, machine := range awaited {
 		labels = append(labels, machine.DisplayName())
 	}
 
-	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).FallBackToDepot, c.Interactive() && !c.WantsJSON()) {
-	case refuse:
-		skipAsUnlinked(c, awaited)
-	case askUser:
-		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
-		c.Notef("for many machines, an order is cheaper: %s", fanout.FleetRunHint(c.Call, labels))
-		err := c.ConfirmIfInteractive(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
-		if fault.CodeOf(err) == "not_confirmed" {
-			return fault.Of(err).WithHint("add --reachable to skip these machines, or --or-depot to connect without this question")
-		}
-		return err
-	case proceed:
-		if c.Interactive() {
-			c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
-		}
+	isScript := c.Strict || c.WantsJSON() || !c.Factory.ActsAsUser() // a script can run in a terminal too
+	switch {
+	case !c.Interactive():
+		return nil
+	case isScript, len(awaited) <= maxUnpromptedRelays, cmdflags.RelayOptionsOf(c.Call).FallBackToDepot:
+		c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
+		return nil
 	}
 
-	return nil
-}
-
-// skipAsUnlinked makes machines fail for their missing link, as they do in a script.
-func skipAsUnlinked(c *factory.Call, machines []*lookup.Machine) {
-	for _, machine := range machines {
-		machine.UsesRelay = false
-		machine.SkipErr = withRelayHint(c, fanout.NoSSHDestinationError(c, *machine))
-	}
+	c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
+	c.Notef("for many machines, an order is cheaper: %s", fanout.FleetRunHint(c.Call, labels))
+	return c.ConfirmIfInteractive(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
 }

@@ -55,23 +55,3 @@ func TestStoppedMachineFailsAlthoughItIsPresent(t *testing.T) {
 		}
 	}
 }
-
-func TestConsentFor(t *testing.T) {
-	for _, tc := range []struct {
-		name            string
-		newRelays       int
-		orDepot, canAsk bool
-		want            consent
-	}{
-		{"a few", maxUnpromptedRelays, false, true, proceed},
-		{"a few with --json", maxUnpromptedRelays, false, false, proceed},
-		{"many", maxUnpromptedRelays + 1, false, true, askUser},
-		{"many with --json", maxUnpromptedRelays + 1, false, false, refuse},
-		{"many with --or-depot", 500, true, true, proceed},
-		{"many in a job with --or-depot", 500, true, false, proceed},
-	} {
-		if got := consentFor(tc.newRelays, tc.orDepot, tc.canAsk); got != tc.want {
-			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
-		}
-	}
-}
