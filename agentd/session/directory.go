@@ -73,11 +73,19 @@ func (m *Manager) socketOf(dir string) string {
 	return filepath.Join(parent, filepath.Base(dir)+".sock")
 }
 
-// remove deletes the files of a session.
-func (m *Manager) remove(id string) error {
+// maxRemovalPasses exceeds the number of markers that agentd creates for an ended session.
+const maxRemovalPasses = 8
+
+// remove deletes the files of a session. A concurrent sweep or replay may add a marker to the directory, which takes another pass.
+func (m *Manager) remove(id string) (err error) {
 	dir := m.dirOf(id)
 	os.Remove(m.socketOf(dir))
-	return rmtree.Remove(dir)
+	for range maxRemovalPasses {
+		if err = rmtree.Remove(dir); !errors.Is(err, fs.ErrExist) { // which includes ENOTEMPTY
+			break
+		}
+	}
+	return err
 }
 
 // ids lists all sessions.
