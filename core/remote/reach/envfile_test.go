@@ -33,7 +33,7 @@ func TestParseEnv(t *testing.T) {
 func TestEnvValueLosesOnlyItsOwnQuotes(t *testing.T) {
 	for text, want := range map[string]string{
 		`"s3cret"`: "s3cret", `'s3cret'`: "s3cret", `""`: "", `" a #b "  `: " a #b ", `'a$b\n"' # "why"`: `a$b\n"`, `"it's"	#`: "it's",
-		`a$b#c`: `a$b#c`, `{"k": "v"}`: `{"k": "v"}`, `"x" and "y"`: `"x" and "y"`, `#fff`: "#fff", `"`: `"`, `C:\dir`: `C:\dir`,
+		`a$b#c`: `a$b#c`, `{"k": "v"}`: `{"k": "v"}`, `'"x" and "y"'`: `"x" and "y"`, `#fff`: "#fff", `5"`: `5"`, `C:\dir`: `C:\dir`,
 		"'caf\xe9'": "caf\xe9",
 	} {
 		env := map[string]string{}
@@ -46,6 +46,7 @@ func TestEnvValueLosesOnlyItsOwnQuotes(t *testing.T) {
 func TestAmbiguousEnvValueIsRefused(t *testing.T) {
 	for _, text := range []string{
 		"s3cret ", "s3cret\t", ` "s3cret"`, "s3cret # why", "s3cret\t#", `"s3cret$x"`, `"s3cret\n"`, `"s3cret\""`, `"s3cret\"`, "\"`s3cret`\"", `"s3cret"#x`,
+		`"s3cret" and "y"`, `"s3cret`, `"`, "\"s3cret \\\n  b\"", "\"s3cret\nC=\"x\"",
 	} {
 		f := fault.Of(parseEnv(strings.NewReader("A=1\nB="+text), "f", map[string]string{}))
 		if f == nil || f.ExitStatus != fault.Usage || !strings.HasPrefix(f.Msg, "f: line 2: ") || strings.Contains(f.Msg, "s3cret") {
@@ -59,15 +60,38 @@ func TestAmbiguousEnvValueIsRefused(t *testing.T) {
 	}
 }
 
+func TestQuotedEnvValueSpansLines(t *testing.T) {
+	env := map[string]string{}
+	if err := parseEnv(strings.NewReader("A='one\r\n\r\n# two\nB=\"3\"' # why\nC=\"it's\n\"\nD=4"), "f", env); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(map[string]string{"A": "one\n\n# two\nB=\"3\"", "C": "it's\n", "D": "4"}, env); diff != "" {
+		t.Errorf("env mismatch (-want +got):\n%s", diff)
+	}
+
+	for text, want := range map[string]string{
+		"A='1\n2'\nsecret": "f: line 3 is not K=V",
+		"A='1\n\x00'":      "f: line 1: the text is neither UTF-8 nor UTF-16; save the file as UTF-8",
+		"A='1\nB=2":        "f: line 1: the closing quote is missing",
+		`A='it'\''s'`:      "f: line 1: text after the closing quote is ambiguous",
+		`A='it'"'"'s'`:     "f: line 1: text after the closing quote is ambiguous",
+	} {
+		if err := parseEnv(strings.NewReader(text), "f", env); fmt.Sprint(err) != want {
+			t.Errorf("%q: got %v, want %s", text, err, want)
+		}
+	}
+}
+
 // FuzzEnv checks that parseEnv returns the same variables if they are written to a file and read
 // again. Its errors must not contain the text of a line, because the values can be secret.
 func FuzzEnv(f *testing.F) {
-	for _, s := range []string{"", "A=1", "A=1\r\n#x\nB=", " A = b=c \n", "x", "=", "A=\xff\x00", "A=1\r\r\n", "\ufeffA=1", `A="'x'" #`, `A="\""`} {
+	for _, s := range []string{"", "A=1", "A=1\r\n#x\nB=", " A = b=c \n", "x", "=", "A=\xff\x00", "A=1\r\r\n", "\ufeffA=1", `A="'x'" #`, `A="\""`, "A='1\n2'"} {
 		f.Add(s)
 	}
 
 	refusal := regexp.MustCompile(`^file: line \d+( is not K=V|: the text is neither UTF-8 nor UTF-16; save the file as UTF-8|` +
-		`: (a backslash, \$ or . inside double quotes|a [a-z #]+ unquoted value) is ambiguous|: the # after the closing [a-z ]+)$`)
+		`: (a backslash, \$ or . inside double quotes|a [a-z #]+ unquoted value|text after the closing quote) is ambiguous|` +
+		`: the # after the closing [a-z ]+|: the closing quote is missing)$`)
 	f.Fuzz(func(t *testing.T, text string) {
 		env := map[string]string{}
 		if err := parseEnv(strings.NewReader(text), "file", env); err != nil {
