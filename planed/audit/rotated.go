@@ -24,8 +24,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// A sink renames a full file to FILE.FIRST-LAST-HASH, and then compresses it to the same name with ".gz". FIRST and LAST are the
-// numbers of its entries, and HASH is the start of the last entry's hash.
+// A sink renames a full file to FILE.FIRST-LAST-HASH, where FIRST and LAST are the numbers of its entries, and HASH is the start of
+// the last entry's hash. A log shipper may still be reading that file, so only the next rotation compresses it and adds ".gz".
 //
 // Invariant: the current file and the rotated files that lead up to it contain every copied entry exactly once.
 //
@@ -76,11 +76,20 @@ func listRotated(dir string) (files []rotatedFile) {
 	return files
 }
 
-// compressRotated compresses the rotated files of a sink. A file stays as it is if that fails, until the next call.
+// compressRotated compresses the rotated files of a sink, except the one that the current file continues. A file stays as it is if
+// that fails, until the next call.
 func compressRotated(ctx context.Context, sinkPath string) {
-	for _, f := range listRotated(filepath.Dir(sinkPath)) {
+	rotated := listRotated(filepath.Dir(sinkPath)) // first, so that it lacks the file of a concurrent rotation
+	current, err := openCopyFile(sinkPath, 0)
+	if err != nil {
+		return
+	}
+	latest, _ := current.previousEntry()
+	current.Close()
+
+	for _, f := range rotated {
 		isOwn := rotatedNamePattern.ReplaceAllString(f.path, "") == filepath.Clean(sinkPath) // replicas can share a directory
-		if isOwn && !f.isCompressed {
+		if isOwn && !f.isCompressed && f.end != nameOfEnd(latest) {
 			compressFile(ctx, f.path)
 		}
 	}
@@ -98,7 +107,9 @@ func compressFile(ctx context.Context, path string) error {
 	}
 
 	target := path + CompressedSuffix
-	durable.RemoveTempFilesOf(target) // a crash can have left one
+	if err := durable.RemoveTempFilesOf(target); err != nil { // in an append-only directory, each attempt would leave another one
+		return err
+	}
 	if disk, _ := diskspace.Of(path); disk.FreeBytesBelow(info.Size() / 2) {
 		return syscall.ENOSPC // an attempt would take the store's last space
 	}

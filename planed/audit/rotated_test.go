@@ -77,11 +77,12 @@ func TestRotatedFilesHaveEveryEntryOnce(t *testing.T) {
 	if len(files) < 5 {
 		t.Errorf("got %q, want several rotated files", files)
 	}
-	for _, file := range files {
+	for i, file := range files {
 		info, err := os.Stat(file)
 		must(t, err)
-		if info.Mode() != 0o640 || (file != path && filepath.Ext(file) != CompressedSuffix) {
-			t.Errorf("got %s with mode %v, want a compressed file with mode 0640", file, info.Mode())
+		wantCompressed := file != path && i != len(files)-1 // a log shipper may still be reading the latest
+		if info.Mode() != 0o640 || (filepath.Ext(file) == CompressedSuffix) != wantCompressed {
+			t.Errorf("got %s with mode %v, want mode 0640, and compressed: %t", file, info.Mode(), wantCompressed)
 		}
 	}
 }
@@ -154,7 +155,7 @@ func TestDamagedRotatedFileIsAnError(t *testing.T) {
 }
 
 // The file stands for one that an older planed has filled. Only its last line is read at the start.
-func TestSinkRotatesAndCompressesLargeFile(t *testing.T) {
+func TestSinkRotatesLargeFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "audit.log")
 		all := chain(4)
@@ -168,8 +169,8 @@ func TestSinkRotatesAndCompressesLargeFile(t *testing.T) {
 		go sink.Run(ctx, &source{entries: all, changed: make(chan struct{})})
 		synctest.Wait()
 
-		if rotated := listRotated(filepath.Dir(path)); len(rotated) != 1 || !rotated[0].isCompressed {
-			t.Errorf("got the rotated files %+v, want one that is compressed", rotated)
+		if rotated := listRotated(filepath.Dir(path)); len(rotated) != 1 || rotated[0].isCompressed {
+			t.Errorf("got the rotated files %+v, want one that awaits the next rotation", rotated)
 		}
 		wantCopy(t, path, all)
 	})

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // If the disk fills up in the middle of a line, the sink removes the partial line. Once there is space again, it
@@ -78,5 +80,58 @@ func fullDisk(t *testing.T) {
 
 	if last, _, err := trimToLastEntry(f); err != nil || HeadAt(last) != HeadAt(all[len(all)-1]) {
 		t.Errorf("%+v, %v", last, err)
+	}
+}
+
+// setAppendOnly does what chattr +a and -a do.
+func setAppendOnly(t *testing.T, dir string, isOn bool) {
+	const appendFlag = 0x20 // FS_APPEND_FL
+	f, err := os.Open(dir)
+	must(t, err)
+	defer f.Close()
+
+	flags, _ := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
+	flags &^= appendFlag
+	if isOn {
+		flags |= appendFlag
+	}
+	if err := unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags)); err != nil && isOn {
+		t.Skipf("cannot make a directory append-only: %v", err)
+	}
+}
+
+func TestSinkWorksInAppendOnlyDirectory(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "audit.log")
+	all := chain(50)
+	appendEntries(t, openSmallFile(t, path), all[:12])
+	setAppendOnly(t, dir, true)
+	t.Cleanup(func() { setAppendOnly(t, dir, false) })
+
+	appendEntries(t, openSmallFile(t, path), all[12:20])
+	restarted := openSmallFile(t, path)
+	appendEntries(t, restarted, all[20:30])
+	wantCopy(t, path, all[:30])
+
+	compressRotated(t.Context(), path)
+	before, _ := os.ReadDir(dir)
+	compressRotated(t.Context(), path)
+	if after, _ := os.ReadDir(dir); len(after) != len(before) {
+		t.Errorf("another attempt to compress left more files: got %v, want %v", after, before)
+	}
+
+	setAppendOnly(t, dir, false)
+	must(t, os.Rename(path, path+".1")) // as logrotate does
+	setAppendOnly(t, dir, true)
+	reopened := openSmallFile(t, path)
+	appendEntries(t, reopened, all[30:40])
+	wantCopy(t, path, all[30:40])
+
+	setAppendOnly(t, dir, false)
+	rotatedBefore := len(listRotated(dir))
+	appendEntries(t, reopened, all[40:])
+	wantCopy(t, path, all[30:])
+	if len(listRotated(dir)) == rotatedBefore {
+		t.Error("the sink did not rotate once the directory allowed it")
 	}
 }

@@ -117,7 +117,7 @@ func (f *sinkFile) rotateAndWrite(line []byte) error {
 
 	if err := f.swapFiles(rotated, next.Name()); err != nil {
 		next.Close()
-		os.Remove(next.Name())
+		discardNextFile(next.Name())
 		return err
 	}
 
@@ -144,7 +144,18 @@ func (f *sinkFile) rotatedPath() (string, error) {
 	return f.path + rotatedSuffix(first.Seq, HeadAt(last)), nil
 }
 
+// discardNextFile empties the file if it cannot remove it, as in an append-only directory. Its line must never take over the path.
+func discardNextFile(path string) {
+	if os.Remove(path) == nil {
+		return
+	}
+	if f, err := os.OpenFile(path, os.O_WRONLY|os.O_TRUNC|syscall.O_NOFOLLOW, 0); err == nil {
+		f.Close()
+	}
+}
+
 func createNextFile(path string, previous *os.File, line []byte) (*os.File, error) {
+	discardNextFile(path) // an earlier attempt may have been unable to
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, err
@@ -155,7 +166,7 @@ func createNextFile(path string, previous *os.File, line []byte) (*os.File, erro
 	}
 	if err = cmp.Or(err, f.Sync()); err != nil {
 		f.Close()
-		os.Remove(path)
+		discardNextFile(path)
 		return nil, err
 	}
 	return f, nil
@@ -199,13 +210,16 @@ func (f *sinkFile) swapFiles(rotated, next string) error {
 // finishInterruptedRotation completes a rotation that has renamed the previous file, and discards one that has not.
 func finishInterruptedRotation(path string) error {
 	next := nextFilePath(path)
-	if _, err := os.Lstat(next); err != nil {
+	info, err := os.Lstat(next)
+	if err != nil {
 		return nil
 	}
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && info.Size() > 0 {
 		return durable.Rename(next, path)
 	}
-	return os.Remove(next)
+
+	discardNextFile(next)
+	return nil
 }
 
 // trimToLastEntry finds the last complete entry of the file and removes any incomplete line that a crash or a
