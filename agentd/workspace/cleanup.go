@@ -103,15 +103,24 @@ func (m *Manager) Remove(
 		}
 	}
 
+	onlyIgnored := false
 	if !req.DiscardUnsaved {
 		done.Unsaved = m.findUnsaved(ctx, r)
+		onlyIgnored = len(done.Unsaved) == 0 && m.mayHaveIgnoredFiles(ctx, r)
 	}
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 
+	if onlyIgnored != r.OnlyIgnoredFiles && mayExist(r.Path) { // an interrupted removal may have moved the directory already
+		r.OnlyIgnoredFiles = onlyIgnored
+		if err := m.save(r); err != nil && !wire.IsDiskFull(err) { // without the mark, the files are kept as long as unsaved work
+			return nil, err
+		}
+	}
+
 	keptName := m.chooseKeptName(r)
-	if len(done.Unsaved) > 0 {
+	if len(done.Unsaved) > 0 || onlyIgnored {
 		err = m.moveAside(ctx, r, keptPath(r, keptName))
 	} else {
 		err = rmtree.Remove(r.Path)

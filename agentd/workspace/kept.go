@@ -114,7 +114,8 @@ func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
 		return nil, err
 	}
 
-	return &wire.KeptWorkspace{Name: keptName, Path: r.Path, KeptUntil: wire.Time{Time: info.ModTime().Add(retention).UTC()}}, nil
+	until := wire.Time{Time: info.ModTime().Add(retention).UTC()}
+	return &wire.KeptWorkspace{Name: keptName, Path: r.Path, KeptUntil: until, OnlyIgnoredFiles: r.OnlyIgnoredFiles}, nil
 }
 
 // ListKept lists the directories that were moved aside and are still there, the oldest first. The result is not nil.
@@ -167,10 +168,19 @@ func (m *Manager) SweepKeptLoop(ctx context.Context) {
 }
 
 func (m *Manager) sweepKept(ctx context.Context, now time.Time, diskOf func(path string) diskSpace) {
+	var ignored, unsaved []wire.KeptWorkspace
 	for _, kept := range m.keptRecords() {
+		if kept.OnlyIgnoredFiles {
+			ignored = append(ignored, kept)
+		} else {
+			unsaved = append(unsaved, kept)
+		}
+	}
+
+	for _, kept := range append(ignored, unsaved...) { // deleting the former may make enough room
 		age := retention - kept.KeptUntil.Sub(now)
 		isDue := age >= retention
-		if !isDue && age >= diskOf(kept.Path).keptRetention() {
+		if !isDue && age >= diskOf(kept.Path).retentionOf(kept) {
 			isDue = m.measureUsage(ctx, wire.Workspace{Name: kept.Name, Path: kept.Path}).SizeBytes >= minSizeToFree
 		}
 		if isDue && ctx.Err() == nil && m.DeleteKept(kept.Name) != nil {
@@ -187,18 +197,20 @@ func diskOf(path string) diskSpace {
 	return diskSpace{free: uint64(d.FreeBytes), total: uint64(d.TotalBytes)}
 }
 
-// keptRetention returns how long work stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.
-func (d diskSpace) keptRetention() time.Duration {
+// retentionOf returns how long a directory stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.
+func (d diskSpace) retentionOf(kept wire.KeptWorkspace) time.Duration {
 	switch {
+	case d.free >= min(floor.DiskWarn, d.total/10):
+		return retention
+	case kept.OnlyIgnoredFiles: // however recent, they go before any unsaved work
+		return 0
 	case d.free < min(floor.DiskBlock, d.total/10):
 		return fullDiskRetention
-	case d.free < min(floor.DiskWarn, d.total/10):
-		return lowDiskRetention
 	}
-	return retention
+	return lowDiskRetention
 }
 
 // shortenExpiryIfDiskLow moves KeptUntil forward if the disk is low already.
 func shortenExpiryIfDiskLow(kept *wire.KeptWorkspace) {
-	kept.KeptUntil.Time = kept.KeptUntil.Add(diskOf(kept.Path).keptRetention() - retention)
+	kept.KeptUntil.Time = kept.KeptUntil.Add(diskOf(kept.Path).retentionOf(*kept) - retention)
 }

@@ -2,6 +2,7 @@ package workspace
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,7 +27,12 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 		kept          bool
 	}{
 		"nothing":            {work: "true"},
-		"ignored":            {work: ignore + "touch deep/er/cache"},
+		"ignored":            {ignore + "touch deep/er/cache", "", true},
+		"ignored-file":       {"echo .env >>.git/info/exclude && touch .env", "", true},
+		"ignored-in-new-dir": {"echo '*.db' >>.git/info/exclude && mkdir var && touch var/dev.db", "", true},
+		"ignored-in-lib":     {"cd lib && echo .env >>$(git rev-parse --git-path info/exclude) && touch .env", "", true},
+		"empty-ignored-dir":  {work: ignore + "true"},
+		"cleanup-cleans":     {work: ignore + "touch deep/er/cache", cleanup: "git clean -qfdX"},
 		"amended-and-pushed": {work: "echo 0 >file &&" + commit + "-a &&" + commit + "--amend -m again && git push -q origin HEAD:amended"},
 		"cleanup-pushes":     {work: "echo 1 >file &&" + commit + "-a", cleanup: "git push -q origin HEAD:saved"},
 		"push-fails":         {commit, "git push -q nowhere; true", true},
@@ -55,7 +61,9 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 		w.sh("cd " + path + " && " + c.work)
 		done := w.removeOrKeep(name)
 		if kept := done.KeptDir != nil && mayExist(done.KeptDir.Path+"/file"); kept != c.kept || mayExist(path) {
-			t.Errorf("%s: Remove: got %+v, want the workspace gone and only unsaved work kept", name, done)
+			t.Errorf("%s: Remove: got %+v, want the workspace gone and only unsaved work and ignored files kept", name, done)
+		} else if kept && done.KeptDir.OnlyIgnoredFiles != strings.HasPrefix(name, "ignored") {
+			t.Errorf("%s: got OnlyIgnoredFiles %t", name, done.KeptDir.OnlyIgnoredFiles)
 		}
 	}
 
@@ -113,5 +121,33 @@ func TestKeptWorkGoesWhenItIsOldOrTheDiskIsLow(t *testing.T) {
 		if mayExist(kept.Path) != c.stays {
 			t.Errorf("%s: want stays = %v", name, c.stays)
 		}
+	}
+}
+
+func TestIgnoredFilesGoBeforeUnsavedWork(t *testing.T) {
+	w := newTestManager(t).withRefs()
+	keep := func(name, script string) string {
+		path := w.create(wire.WorkspaceRequest{Name: name, Repos: []wire.WorkspaceRepo{{URL: w.repo}}}).Path
+		w.sh("cd " + path + " && head -c 2000000 /dev/urandom >large && " + script)
+		return w.removeOrKeep(name).KeptDir.Path
+	}
+	unsaved := keep("unsaved", "true")
+	w.sh("touch -t " + time.Now().Add(-72*time.Hour).Format("200601021504") + " workspaces/.records/unsaved@*")
+	ignored := keep("ignored", "echo large >>.git/info/exclude")
+
+	roomy, full := diskSpace{5 << 30, 99 << 30}, diskSpace{1 << 20, 99 << 30}
+	w.sweepKept(t.Context(), time.Now(), func(string) diskSpace { return roomy })
+	if !mayExist(ignored) {
+		t.Fatal("the ignored files are gone although the disk has room")
+	}
+
+	w.sweepKept(t.Context(), time.Now(), func(string) diskSpace {
+		if mayExist(ignored) {
+			return full
+		}
+		return roomy
+	})
+	if mayExist(ignored) || !mayExist(unsaved) {
+		t.Errorf("got %+v, want only the older, unsaved work", w.ListKept())
 	}
 }

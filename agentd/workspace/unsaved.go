@@ -24,8 +24,9 @@ import (
 //   - a stash
 //   - a commit of any ref or worktree, or one that was left on a detached HEAD, unless a remote is known to have it
 //
-// Ignored files are no work, and neither are commits that were amended or reset. Whatever cannot be examined counts as work.
-// No remote repository is contacted.
+// Commits that were amended or reset are no work. Whatever cannot be examined counts as work. No remote repository is contacted.
+//
+// Ignored files are usually build output, so nobody is asked about them. They can also be a hand-written .env, so they are kept.
 
 const (
 	// searchTimeout limits the search in one workspace.
@@ -86,6 +87,38 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 	}
 
 	return all
+}
+
+// mayHaveIgnoredFiles reports whether a checkout has files that git ignores, other than further checkouts.
+func (m *Manager) mayHaveIgnoredFiles(ctx context.Context, r *record) bool {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+
+	var in treeContents
+	in.scan(ctx, r.Path, false)
+	g, noGit := m.newGit(ctx, r, map[string]string{"GIT_OPTIONAL_LOCKS": "0"})
+	return in.err != nil || slices.ContainsFunc(in.checkouts, func(dir string) bool { return noGit != nil || g.mayIgnoreFiles(ctx, dir) })
+}
+
+func (g *gitRunner) mayIgnoreFiles(ctx context.Context, dir string) bool {
+	status, err := g.output(ctx, dir, "status", "--porcelain", "-z", "--ignored", "--untracked-files=normal", "--ignore-submodules=all")
+	for entry := range strings.SplitSeq(status, "\x00") {
+		name, isIgnored := strings.CutPrefix(entry, "!! ")
+		if !isIgnored {
+			continue
+		}
+		if !strings.HasSuffix(name, "/") {
+			return true
+		}
+
+		var in treeContents
+		in.scan(ctx, filepath.Join(dir, name), false)
+		if in.nonGitFileCount > 0 || in.err != nil {
+			return true
+		}
+	}
+
+	return err != nil
 }
 
 // treeContents describes a directory tree.

@@ -117,7 +117,11 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 func printKeptWorkspaces(c *command.Call, done []fanout.Success) {
 	for _, d := range done {
 		for _, kept := range d.JSONDocument.(*wire.Workspaces).KeptAfterRemoval {
-			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.DisplayName(), sizeCell(kept.Usage))
+			contents := "unsaved work"
+			if kept.OnlyIgnoredFiles {
+				contents = "files that git ignores"
+			}
+			c.Notef("\nThe removed workspace %s on %s has %s, and uses %s.", kept.Name, d.DisplayName(), contents, sizeCell(kept.Usage))
 			printKeptWorkspaceHints(c, d.DisplayName(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
 		}
 	}

@@ -34,11 +34,12 @@ On a terminal, fleet lists any work that exists nowhere else and asks for confir
 covers unpushed commits, stashes, and files that git neither tracks nor ignores. If such work
 remains after a cleanup script, or if fleet cannot prompt, the directory is moved aside and kept
 for 14 days, or until disk space runs low. fleet workspace ls shows it as NAME@SUFFIX; pass that
-name to this command to delete it.`,
+name to this command to delete it. A workspace with files that git ignores, such as .env or build
+output, is moved aside too, without a question.`,
 		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.yes, "yes", "delete unpushed and uncommitted work too, without asking"),
+			command.Bool(&opts.yes, "yes", "delete unpushed work, uncommitted and ignored files too, without asking"),
 			envFileFlag(&opts.variables),
 			opts.sshAgent.Flag(sshAgentUsage),
 		),
@@ -87,7 +88,11 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	}
 
 	if kept := removed.KeptDir; kept != nil {
-		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
+		if len(removed.Unsaved) == 0 {
+			c.Notef("Workspace %s was removed, but had files that git ignores.", opts.name)
+		} else {
+			c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
+		}
 		printUnsavedWork(c.Call, removed.Unsaved)
 		printKeptWorkspaceHints(c.Call, agent.MachineCall.DisplayName(), *kept, agent.SSHSessionOptions().SSHAgentSocket != "")
 	}

@@ -151,12 +151,14 @@ type Workspace struct {
 	CheckoutNotes []string `json:"notes,omitempty"`
 }
 
-// KeptWorkspace is the directory of a removed workspace, which has work that exists nowhere else.
+// KeptWorkspace is the directory of a removed workspace, which has work that exists nowhere else, or files that git ignores.
 type KeptWorkspace struct {
 	Name      string          `json:"name"`            // WORKSPACE@SUFFIX; a DELETE of a workspace with this name deletes the directory
 	Path      string          `json:"path"`            // absolute
 	KeptUntil Time            `json:"until"`           // when the agent deletes it, unless the disk runs low before
 	Usage     *WorkspaceUsage `json:"usage,omitempty"` // as in Workspace
+	// OnlyIgnoredFiles is true if the directory has no unsaved work. It is then deleted first when the disk runs low.
+	OnlyIgnoredFiles bool `json:"only_ignored,omitempty"`
 }
 
 // WorkspaceUsage says how large a workspace is, and when it was last used.
@@ -183,7 +185,7 @@ type WorkspaceRemoved struct {
 	// CleanupError holds the error if the cleanup script failed. The workspace is removed regardless.
 	CleanupError      string `json:"cleanup_error"`
 	CleanupOutputTail string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
-	// KeptDir is set if the directory was moved aside, and Unsaved says why.
+	// KeptDir is set if the directory was moved aside, and Unsaved says why, unless it has only ignored files.
 	KeptDir *KeptWorkspace    `json:"kept,omitempty"`
 	Unsaved []UnsavedCheckout `json:"unsaved,omitempty"`
 }
