@@ -199,7 +199,8 @@ func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*o
 
 		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
 		isStartedRelay := o.Extra.OpensRelay && !o.StartedAt.IsZero()
-		if named && o.VisibleTo(q.requester) && (!q.OnlyStartedRelays || isStartedRelay) {
+		stillMatches := q.matches(o) // only the extra fields show that an order is a relay, which never fails
+		if named && stillMatches && o.VisibleTo(q.requester) && (!q.OnlyStartedRelays || isStartedRelay) {
 			kept = append(kept, o)
 		}
 	}

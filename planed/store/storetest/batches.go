@@ -22,6 +22,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 	}{
 		{"CanariesGoFirst", canariesGoFirst},
 		{"FailureNeedsAttentionUntilResolved", failureNeedsAttentionUntilResolved},
+		{"RelayIsNotListedAsFailed", relayIsNotListedAsFailed},
 		{"LaterVersionResolvesFailure", laterVersionResolvesFailure},
 		{"NextSuccessOfJobResolvesFailure", nextSuccessOfJobResolvesFailure},
 		{"LaterUpdateResolvesFailure", laterUpdateResolvesFailure},

@@ -62,6 +62,22 @@ func failureNeedsAttentionUntilResolved(t *testing.T, f Fixture) {
 	clean(t, r.s)
 }
 
+func relayIsNotListedAsFailed(t *testing.T, f Fixture) { // R50
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	for _, id := range []string{"relay", "repair"} {
+		r.single(b, id, Owner, func(o *wire.OrderSubmission) { o.Repair, o.IsRelay = true, id == "relay" })
+		r.gets(b, id)
+		r.report(b, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: new(wire.ExitCutOff), Code: wire.OrderShutDown})
+	}
+
+	for _, filter := range []store.OrderFilter{{Failed: true}, {Failed: true, Machine: b.ID}} {
+		if got := r.orders(filter, Owner); len(got) != 1 || got[0].ID != "repair" {
+			t.Errorf("%+v selects %d orders, want only the repair", filter, len(got))
+		}
+	}
+}
+
 func laterVersionResolvesFailure(t *testing.T, f Fixture) {
 	r := newRollout(t, f, 1, wire.Pacing{})
 	b := r.boxes[0]
