@@ -27,6 +27,7 @@ func TestUserUnitOutlivesChangesToItsAccount(t *testing.T) { // R29
 		t.Fatalf("got %s, want an install that mentions its crontab line", r)
 	}
 
+	t.Run("nothing to repair", func(t *testing.T) { w.as(t).sh(h, "root", runCronLine) })
 	t.Run("killed manager", func(t *testing.T) { userUnit{w.as(t), h}.returnsAfterKill() })
 	t.Run("late home", func(t *testing.T) { userUnit{w.as(t), h}.startsAfterLateMount() })
 	t.Run("stopped unit", func(t *testing.T) { userUnit{w.as(t), h}.staysStopped() })
@@ -41,8 +42,9 @@ const (
 	stopManager = "loginctl terminate-user dana; systemctl stop user@2001"
 )
 
-// runCronLine runs the command of dana's crontab outside any login, as cron does.
-const runCronLine = `crontab -l -u dana | cut -d' ' -f6- >/run/line; chmod 644 /run/line; systemd-run -q --wait --uid dana sh /run/line || true`
+// runCronLine runs the command of dana's crontab outside any login, as cron does. A crontab can set HOME.
+const runCronLine = `crontab -l -u dana | cut -d' ' -f6- >/run/line; chmod 644 /run/line
+systemd-run -q --wait --uid dana env HOME=/tmp sh /run/line`
 
 func (u userUnit) returnsAfterKill() {
 	u.nothing(u.h, "root", "loginctl --no-legend list-sessions")
@@ -71,6 +73,7 @@ func (u userUnit) staysStopped() {
 func (u userUnit) followsAccount() {
 	u.sh(u.h, "root", stopManager)
 	u.nothing(u.h, "root", "pgrep -u dana")
+	u.sh(u.h, "root", `crontab -l -u dana | sed 's|^\*/5|*/7|; s/exit 0/exit/' | crontab -u dana -`) // an outdated command
 	u.sh(u.h, "root", `cp -a /home/dana /srv/dana; mount -t tmpfs -o mode=555 none /home/dana
 usermod -d /srv/dana -s /bin/dash dana; systemctl start user@2001`)
 
@@ -81,6 +84,9 @@ usermod -d /srv/dana -s /bin/dash dana; systemctl start user@2001`)
 
 	u.install(u.h, "dana", "box")
 	u.must("fleet", "exec", "-n", "box", "--", "true")
+	if table := u.sh(u.h, "root", "crontab -l -u dana"); !strings.HasPrefix(table, "*/7 ") || strings.Contains(table, "exit;") {
+		u.t.Errorf("got the crontab %q, want the user's schedule with the current command", table)
+	}
 }
 
 func (u userUnit) keepsLineDeleted() {

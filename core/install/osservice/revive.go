@@ -23,10 +23,16 @@ import (
 // The invariant: the crontab line overrides no decision. It acts only while the account lingers and the unit is enabled, and only on a
 // manager that has failed or has never tried to start the unit. fleet adds the line once, so deleting it is a decision too.
 
-// reviveScript takes the account's name and ID, and the unit. Enabling lingering again starts the manager.
-const reviveScript = `test -e /var/lib/systemd/linger/$1 -a -L "$HOME"/.config/systemd/user/default.target.wants/$3 || exit; ` +
+// reviveCommand is the format of the line's command, with the account's name and ID, and the unit. Enabling lingering again starts
+// the manager, unless the account has a session. The command exits with 0 if it has nothing to repair, because some cron daemons
+// mail every failure. It needs neither SHELL nor HOME, which a crontab can set.
+const reviveCommand = reviveShell + `'exec >/dev/null 2>&1; ` +
+	`test -e /var/lib/systemd/linger/$1 -a -L ~%[1]s/.config/systemd/user/default.target.wants/$3 || exit 0; ` +
 	`systemctl -q is-failed user@$2.service && exec loginctl enable-linger $2; export XDG_RUNTIME_DIR=/run/user/$2; ` +
-	`test "$(systemctl --user show --value -p ConditionTimestampMonotonic $3)" = 0 && systemctl --user daemon-reload && systemctl --user start $3`
+	`test "$(systemctl --user show --value -p ConditionTimestampMonotonic $3)" = 0 || exit 0; ` +
+	`systemctl --user daemon-reload && systemctl --user start $3' sh %[1]s %[2]d %[3]s`
+
+const reviveShell = " /bin/sh -c "
 
 // reviveMarkerFile is in agentpath.ServiceDir. It exists once the line has been added.
 const reviveMarkerFile = "revive.added"
@@ -37,8 +43,8 @@ const ReviveNote = "added a crontab line that restarts the agent if the account'
 // reviveTag stays the same if the service gets another manager or name.
 func reviveTag(rec *wire.ServiceRecord) string { return " # fleet:revive:" + path.Base(rec.DataDir) }
 
-// AddReviveLine adds the crontab line for a systemd user unit, unless it was added before. The agent works without the line, so an
-// account that cannot have a crontab is no error.
+// AddReviveLine adds the crontab line for a systemd user unit, or updates the command of a line that was added before. The agent
+// works without the line, so an account that cannot have a crontab is no error.
 func AddReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) (added bool, err error) {
 	needsQuotes := func(word string) bool { return printable.ShellCommand(word) != word || strings.Contains(word, "%") }
 	isUserUnit := rec.Manager == Systemd && rec.InstallScope == agentpath.ScopeUser
@@ -46,23 +52,24 @@ func AddReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) (ad
 		return false, nil
 	}
 
-	marker := path.Join(rec.DataDir, agentpath.ServiceDir, reviveMarkerFile)
-	if wasAdded, err := sdk.Exists(ctx, h, marker); wasAdded || err != nil {
+	facts, err := h.Facts(ctx)
+	if err != nil {
 		return false, err
+	}
+	command := fmt.Sprintf(reviveCommand, rec.Account, facts.UID, rec.Unit) + reviveTag(rec)
+
+	marker := path.Join(rec.DataDir, agentpath.ServiceDir, reviveMarkerFile)
+	if wasAdded, err := sdk.Exists(ctx, h, marker); err != nil {
+		return false, err
+	} else if wasAdded {
+		return false, ignoreUnsupported(updateReviveCommand(ctx, h, reviveTag(rec), command))
 	}
 
 	if lingers, _ := logind.Lingers(ctx, h, rec.Account); !lingers && logind.HomeNeedsLogin(ctx, h) {
 		return false, nil
 	}
 
-	facts, err := h.Facts(ctx)
-	if err != nil {
-		return false, err
-	}
-
-	// The script has its own shell, because a crontab can set SHELL.
-	line := fmt.Sprintf("*/5 * * * * /bin/sh -c 'exec >/dev/null 2>&1; %s' sh %s %d %s", reviveScript, rec.Account, facts.UID, rec.Unit)
-	if err := crontab.SetLine(ctx, h, reviveTag(rec), line+reviveTag(rec)); err != nil {
+	if err := crontab.SetLine(ctx, h, reviveTag(rec), "*/5 * * * *"+command); err != nil {
 		return false, ignoreUnsupported(err)
 	}
 
@@ -71,6 +78,18 @@ func AddReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) (ad
 		err = fmt.Errorf("cannot create %s: %s", marker, crontab.DescribeFailure(r))
 	}
 	return true, err
+}
+
+// updateReviveCommand keeps what precedes the command, because the user may have changed the schedule or commented the line out.
+func updateReviveCommand(ctx context.Context, h sdk.Host, tag, command string) error {
+	lines, err := crontab.Read(ctx, h)
+	for _, line := range lines {
+		schedule, _, found := strings.Cut(line, reviveShell)
+		if found && strings.HasSuffix(line, tag) && line != schedule+command {
+			return crontab.SetLine(ctx, h, tag, schedule+command)
+		}
+	}
+	return err
 }
 
 // RemoveReviveLine undoes AddReviveLine. A line that stays behind does nothing, because the unit is no longer enabled.
