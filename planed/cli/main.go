@@ -55,6 +55,7 @@ func App(version string) *command.App {
 			signBackupCommand(),
 			restorePlanePartCommand(),
 			migrateCommand(),
+			tryDatabaseCommand(),
 			recoverOwnerCommand(),
 			recoverRollbackCommand(),
 			caCommand(),

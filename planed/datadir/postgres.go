@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -118,6 +119,26 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 	}
 
 	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
+}
+
+// TryDatabaseLogin logs in to the database of the plane in dir, if it has one.
+func TryDatabaseLogin(ctx context.Context, dir string) error {
+	dsnFile, err := DSNFilePath(dir)
+	if err != nil || dsnFile == "" {
+		return err
+	}
+
+	dsn, err := postgres.ReadDSN(dsnFile)
+	if err != nil && strings.HasPrefix(dsnFile, "/run/credentials/") {
+		return nil // systemd shows a credential only to its service
+	}
+	if err == nil {
+		err = postgres.TryLogin(ctx, dsn)
+	}
+	if err != nil {
+		return fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("the connection string is in %s", command.Quote(dsnFile))
+	}
+	return nil
 }
 
 // ReloadDSN reads the connection string of the plane in dir again, and gives it to its store.

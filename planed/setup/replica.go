@@ -37,7 +37,7 @@ func (s *installer) setUpReplica(ctx context.Context) (*Result, error) {
 	}
 	s.newLayout.depotURL = ""
 
-	err := runSteps(ctx, s.checkUnits, s.checkURLChangeAllowed, s.checkPorts, s.checkNotifyPrerequisites,
+	err := runSteps(ctx, s.checkUnits, s.checkURLChangeAllowed, s.checkPorts, s.checkNotifyPrerequisites, CheckDatabase,
 		s.withRollback(s.installPrograms, s.ensureAuditSink, s.startPlane),
 		s.withRollback(s.configureNotifier))
 	if err != nil {

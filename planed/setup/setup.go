@@ -86,7 +86,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 
 	err = runSteps(ctx, s.checkNoUnfinishedRestore, s.loadOldAndNewLayout, s.checkUnits, s.checkURLChangeAllowed,
-		s.checkPorts, s.checkInvitePath, s.checkRecoveryKeyPath, s.checkNotifyPrerequisites,
+		s.checkPorts, s.checkInvitePath, s.checkRecoveryKeyPath, s.checkNotifyPrerequisites, CheckDatabase,
 		s.withRollback(s.installPrograms, s.createPlane, s.stopUsingNginx, s.ensureAuditSink, s.startPlane, s.startDepot, s.startNginx),
 		s.withRollback(s.configureNotifier))
 	if err != nil {

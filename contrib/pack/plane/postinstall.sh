@@ -25,7 +25,12 @@ for name in planed depotd; do
   echo "This package replaces the copy of $name that planed setup has made."
 done
 if [ -d /run/systemd/system ]; then
-  { systemctl daemon-reload && systemctl try-restart planed.service; } || echo "cannot restart the plane; see journalctl -u planed" >&2
+  if [ -e /var/lib/fleet/postgres.json ] && ! /usr/bin/planed try-database --as-service; then
+    systemctl daemon-reload || :
+    echo "WARNING: the previous plane is still running. Fix the error above, then run: systemctl restart planed" >&2
+  else
+    { systemctl daemon-reload && systemctl try-restart planed.service; } || echo "cannot restart the plane; see journalctl -u planed" >&2
+  fi
   systemctl try-restart depotd.service || echo "cannot restart the depot; see journalctl -u depotd" >&2
 fi
 if [ -f /etc/systemd/system/planed.service ]; then

@@ -46,6 +46,7 @@ planed backup --server 2>&1 | grep postgres.dsn
 planed setup --restore /var/backups/fleet-server/latest.backup --unpack restored | grep postgres.dsn`)
 
 	laptop.rollsPricesBack(kiosk, "root")
+	w.keepsRunningWithUnverifiedDatabase(second)
 
 	// Now only the replica without a depot answers on port 443.
 	w.sh(first, "root", "systemctl stop planed")
@@ -131,4 +132,14 @@ func (w *world) pastesReplicaRecipe(first, second, balancer *lab.Host) (alert st
 	paste(balancer, "3. Start the load balancer")
 
 	return addresses.Replace(w.sectionCommands(page, "Operate the replicas"))
+}
+
+// keepsRunningWithUnverifiedDatabase gives a replica a connection string from before sslmode had a strict default.
+func (w *world) keepsRunningWithUnverifiedDatabase(replica *lab.Host) {
+	const dsn, planePID = "/var/lib/fleet/postgres.dsn", "systemctl show -p MainPID planed"
+	before := w.sh(replica, "root", "cp -p "+dsn+" /root/dsn; sed -i s/?sslmode=disable// "+dsn+"; "+planePID)
+	w.setup(replica, 9, "the running plane was left alone\nsslmode=disable", "")
+	if after := w.sh(replica, "root", "cp -p /root/dsn "+dsn+"; planed try-database --as-service && "+planePID); after != before {
+		w.t.Errorf("the plane was restarted: got %s, want %s", after, before)
+	}
 }

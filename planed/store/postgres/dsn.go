@@ -4,9 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
+	"os"
 	"regexp"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"fleet.example/fleet/core/client/dialer"
@@ -107,6 +110,47 @@ func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 			"the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded")
 	}
 
+	if !setsSSLMode(dsn.Reveal()) && os.Getenv("PGSSLMODE") == "" {
+		verifyRemoteServers(&c.ConnConfig.Config)
+	}
+
 	c.ConnConfig.LookupFunc = dialer.LookupHost
 	return c, nil
+}
+
+var (
+	sslModeParameter = regexp.MustCompile(`[?&](sslmode=[^&]|ssl=true)`)
+	sslModeKeyword   = regexp.MustCompile(`(^|[\s'])sslmode\s*=\s*'?[a-z]`)
+)
+
+func setsSSLMode(dsn string) bool {
+	if urlForm.MatchString(dsn) {
+		return sslModeParameter.MatchString(urlPassword.ReplaceAllString(dsn, "$1@"))
+	}
+	return sslModeKeyword.MatchString(dsn)
+}
+
+// verifyRemoteServers replaces pgx's default, sslmode=prefer, with verify-full for each server on another host. With prefer, anyone
+// on the network path can pose as the database and ask for the password.
+func verifyRemoteServers(c *pgconn.Config) {
+	all := append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
+	var kept []*pgconn.FallbackConfig
+	for i := 0; i < len(all); i++ {
+		server := all[i]
+		kept = append(kept, server)
+		if server.TLSConfig == nil || strings.EqualFold(server.Host, "localhost") || net.ParseIP(server.Host).IsLoopback() {
+			continue
+		}
+
+		// pgx lists a server again for its fallback without TLS. Another mode can come only from a service file.
+		fallsBack := i+1 < len(all) && all[i+1].TLSConfig == nil && all[i+1].Host == server.Host && all[i+1].Port == server.Port
+		if fallsBack {
+			i++
+		}
+		if fallsBack || c.SSLNegotiation == "direct" {
+			server.TLSConfig.InsecureSkipVerify = false
+			server.TLSConfig.ServerName = server.Host
+		}
+	}
+	c.Fallbacks = kept[1:]
 }

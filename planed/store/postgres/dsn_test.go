@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"fleet.example/fleet/core/secret"
 )
 
@@ -50,6 +52,54 @@ func TestReadDSNExplainsMistakesWithoutPassword(t *testing.T) {
 			t.Fatal(err)
 		}
 		read(path, want)
+	}
+}
+
+func TestRemoteServerIsVerifiedByDefault(t *testing.T) {
+	service := filepath.Join(t.TempDir(), "service")
+	if err := os.WriteFile(service, []byte("[plain]\nsslmode=disable\n[unset]\nuser=a\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PGSERVICEFILE", service)
+
+	for _, c := range []struct{ dsn, env, want string }{
+		{"postgres://db.invalid/fleet", "", "verified"},
+		{"host=192.0.2.1", "", "verified"},
+		{"postgres://a.invalid,localhost,b.invalid/fleet", "", "verified unverified plain verified"},
+		{"postgres://fleet:x&sslmode=disable@db.invalid/fleet", "", "verified"},
+		{"postgres://db.invalid/fleet?sslmode=", "", "verified"},
+		{"postgres://db.invalid/fleet?sslnegotiation=direct", "", "verified"},
+		{"host=db.invalid service=unset", "", "verified"},
+		{"host=db.invalid service=plain", "", "plain"},
+		{"postgres://db.invalid/fleet?sslmode=prefer", "", "unverified plain"},
+		{"host=db.invalid sslmode = 'prefer'", "", "unverified plain"},
+		{"postgres://db.invalid/fleet?user=a&sslmode=require", "", "unverified"},
+		{"postgres://db.invalid/fleet", "prefer", "unverified plain"},
+		{"postgres://[::1]/fleet", "", "unverified plain"},
+		{someDSN, "", "unverified plain"},
+		{"host=/run/postgresql", "", "plain"},
+	} {
+		t.Setenv("PGSSLMODE", c.env)
+		parsed, err := parseDSN(secret.FromString(c.dsn))
+		if err != nil {
+			t.Fatalf("%s: %v", c.dsn, err)
+		}
+
+		var got []string
+		first := &pgconn.FallbackConfig{Host: parsed.ConnConfig.Host, TLSConfig: parsed.ConnConfig.TLSConfig}
+		for _, server := range append([]*pgconn.FallbackConfig{first}, parsed.ConnConfig.Fallbacks...) {
+			switch {
+			case server.TLSConfig == nil:
+				got = append(got, "plain")
+			case server.TLSConfig.InsecureSkipVerify || server.TLSConfig.ServerName != server.Host:
+				got = append(got, "unverified")
+			default:
+				got = append(got, "verified")
+			}
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%s with PGSSLMODE=%s: got the attempts %q, want %q", c.dsn, c.env, got, c.want)
+		}
 	}
 }
 

@@ -53,6 +53,9 @@ var remedies = map[string]string{
 // poolerRemedy is the remedy for a prepared statement that exists twice, or not at all.
 const poolerRemedy = "; behind PgBouncer, add default_query_exec_mode=cache_describe to the connection string"
 
+var errUntrustedServer = errors.New("the database's certificate is not trusted; in the connection string, name its CA with sslrootcert=FILE, " +
+	"add sslmode=verify-ca if it has another host name, or skip verification with sslmode=require")
+
 // wrapDBError turns a pgx error into a *dbError.
 func wrapDBError(err error) error {
 	if err == nil {
@@ -84,7 +87,7 @@ func wrapDBError(err error) error {
 	case errors.As(err, new(pgx.ScanArgError)):
 		return &dbError{cause: errors.New("the database has an unexpected table layout"), isPermanent: true}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return &dbError{cause: errors.New("the database's certificate is not trusted"), isPermanent: true}
+		return &dbError{cause: errUntrustedServer, isPermanent: true}
 	case errors.As(err, new(*net.DNSError)):
 		why = "cannot resolve its host name"
 	case errors.As(err, &errno):
@@ -92,7 +95,7 @@ func wrapDBError(err error) error {
 	case pgconn.Timeout(err), errors.Is(err, context.DeadlineExceeded):
 		why = "it is not responding"
 	case strings.Contains(err.Error(), "refused TLS"):
-		why = "it does not offer TLS"
+		why = "it does not offer TLS; enable TLS there, or on a trusted network, add sslmode=disable to the connection string"
 	case strings.Contains(err.Error(), "tls error"):
 		why = "the TLS handshake failed"
 	}

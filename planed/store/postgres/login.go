@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -37,6 +38,19 @@ func (s *Store) ReloadDBCredentials(ctx context.Context, dsn secret.Text) error 
 	conn.Close(ctx)
 	s.reloadedCredentials.Store(next)
 	return nil
+}
+
+// TryLogin connects to the database and disconnects. Unlike Open, it never changes the schema.
+func TryLogin(ctx context.Context, dsn secret.Text) error {
+	s, err := newUnconnectedStore(dsn, Options{})
+	if err != nil {
+		return err
+	}
+	defer s.stopAndClosePools()
+
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return wrapDBError(s.pool.Ping(ctx))
 }
 
 // applyLatestCredentials is the pools' BeforeConnect.
