@@ -219,7 +219,9 @@ func (b devBox) awaitFile(name, want string) {
 func (b devBox) reportsGapToPipe() {
 	id := b.detach("box", fmt.Sprint("head /dev/zero -c ", leftOutput)).ID
 	b.waitForEnd(id)
-	b.fails(0, "bytes of output are missing", "attach", "box", id)
+	if r := b.fails(255, "bytes of output are missing; the command", "attach", "box", id); r.out == "" {
+		b.t.Error("fleet attach did not write the remaining output")
+	}
 	b.fails(255, "bytes of output are missing; the command", "attach", "box", id, "--from", "0")
 	b.typing("attach", "box", id).ends("fleet: skipped 48")
 }
@@ -233,6 +235,6 @@ func (b devBox) forgetsOutputOfProgram() {
 	})
 	b.nothing(b.h, "dana", "find "+dataGlob+"/sessions/"+id+"/spool -type f")
 
-	b.fails(0, "does not keep output that a program has read", "attach", "box", id)
+	b.fails(255, "does not keep an unnamed session's output", "attach", "box", id)
 	b.fails(255, "start it with --name", "attach", "--text", "box", id)
 }
