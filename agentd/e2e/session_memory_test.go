@@ -4,7 +4,9 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -86,6 +88,78 @@ func TestTerminalOutputForProgramLeavesNoScreen(t *testing.T) { // R34
 	m.awaitHostGone(id)
 	if files := m.spoolFiles(id); len(files) > 0 || shim.HasMarker(filepath.Join(m.data, "sessions", id), shim.TranscriptFile) {
 		t.Errorf("the session has left a saved screen, or the files %v", files)
+	}
+}
+
+func TestOutputIsForgottenOnceItsUserWatchedTheEnd(t *testing.T) { // R34
+	t.Parallel()
+	m, _, _ := installed(t)
+	m.start()
+	pty := &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}
+
+	for _, c := range []struct {
+		name               string
+		request            wire.SessionRequest
+		returns            bool // the starter detaches, and a second client attaches
+		isOwn, isLate      bool // of that client
+		skips, isForgotten bool
+	}{
+		{name: "terminal", request: wire.SessionRequest{PTY: pty}, isForgotten: true},
+		{name: "no terminal", isForgotten: true},
+		{name: "named", request: wire.SessionRequest{PTY: pty, Name: "kept"}},
+		{name: "user returns", request: wire.SessionRequest{PTY: pty}, returns: true, isOwn: true, isForgotten: true},
+		{name: "colleague watches", request: wire.SessionRequest{PTY: pty}, returns: true},
+		{name: "user returns after the end", request: wire.SessionRequest{PTY: pty}, returns: true, isOwn: true, isLate: true},
+		{name: "output is skipped", request: wire.SessionRequest{PTY: pty}, returns: true, isOwn: true, skips: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			request, end := c.request, filepath.Join(t.TempDir(), "end")
+			request.ID = wire.NewSessionID()
+			request.Argv = []string{"sh", "-c", `seq $2; until [ -e "$1" ]; do sleep 0.05; done`, "sh", end, "1"}
+			if c.skips {
+				request.Argv[5] = "5000"
+			}
+			dir := filepath.Join(m.data, "sessions", request.ID)
+			finish := func() { os.WriteFile(end, nil, 0o600) }
+
+			starting, detach := context.WithCancel(ctx(t))
+			defer detach()
+			var shown bytes.Buffer
+			watcher := agentclient.Attachment{IsWatchedByUser: true, OnOutputSkipped: func(_, _ int64) {}}
+			watcher.Stdout = io.MultiWriter(&shown, outputHook(func(int) {
+				if c.returns && strings.Contains(shown.String(), request.Argv[5]) {
+					detach()
+				}
+			}))
+			if !c.returns {
+				finish()
+			}
+			if _, _, err := m.client().RunSession(starting, request, watcher); (err != nil) != c.returns {
+				t.Fatalf("RunSession: got error %v", err)
+			}
+
+			if c.isLate {
+				finish()
+				m.awaitHostGone(request.ID)
+			}
+			if c.returns {
+				watcher.JoinsOwnSession = c.isOwn
+				watcher.Stdout = outputHook(func(int) { finish() })
+				if _, _, err := m.client().Attach(ctx(t), request.ID, 0, watcher); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			m.awaitHostGone(request.ID)
+			if c.isForgotten {
+				m.waitFor("the output's deletion", func() bool { return shim.HasMarker(dir, shim.WatchedFile) })
+			}
+			isOnDisk := len(m.spoolFiles(request.ID)) > 0 || shim.HasMarker(dir, shim.TranscriptFile)
+			_, _, err := m.client().Transcript(ctx(t), request.ID)
+			if isOnDisk == c.isForgotten || errors.Is(err, agentclient.ErrOutputForgotten) != c.isForgotten {
+				t.Errorf("got output on the disk: %t, and error %v; want it forgotten: %t", isOnDisk, err, c.isForgotten)
+			}
+		})
 	}
 }
 

@@ -18,9 +18,14 @@ const (
 	sharedMemory = 8 * maxMemoryPerSession
 )
 
+// isUnnamedForeground reports whether a session is started like one of ssh, so that nobody expects to read its output twice.
+func isUnnamedForeground(req wire.SessionRequest) bool {
+	return req.StartsAttached && req.Name == "" && req.Spool == nil
+}
+
 // isReadByProgram reports whether a session only passes its output to a pipe or file, so that nobody expects the machine to keep it.
 func isReadByProgram(req wire.SessionRequest) bool {
-	if !req.StartsAttached || req.Name != "" || req.Spool != nil || len(req.FirstStreamBytes) == 0 {
+	if !isUnnamedForeground(req) || len(req.FirstStreamBytes) == 0 {
 		return false
 	}
 

@@ -63,6 +63,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("transcript", devBox.showsTranscript)
 	run("detached queries", devBox.standsInForTerminal)
 	run("forgotten output", devBox.forgetsOutputOfProgram)
+	run("watched output", devBox.forgetsWatchedOutput)
 	run("piped keys", devBox.takesPipedKeys)
 	run("redirected output", devBox.keepsKeysFromRedirectedAttach)
 	run("blind keys", devBox.discardsBlindKeys)
@@ -237,4 +238,17 @@ func (b devBox) forgetsOutputOfProgram() {
 
 	b.fails(255, "does not keep an unnamed session's output", "attach", "box", id)
 	b.fails(255, "start it with --name", "attach", "--text", "box", id)
+}
+
+func (b devBox) forgetsWatchedOutput() {
+	b.typing("exec", "box", "--", "sh", "-c", "echo secret$((6*7))").ends("secret42")
+
+	window := b.typing("exec", "-t", "box", "--", "sh", "-c", "echo $FLEET_SESSION >watched; echo secret$((6*7)); read line")
+	window.shows("secret42")
+	window.leaves()
+	window = b.typing("attach", "box", strings.TrimSpace(b.sh(b.h, "dana", "cat ~/watched")))
+	window.shows("secret42")
+	window.answers("bye", "bye")
+	window.ends("bye")
+	b.nothing(b.h, "dana", "grep -rl secret42 "+dataGlob+"/sessions")
 }
