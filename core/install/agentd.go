@@ -2,12 +2,15 @@ package install
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
 )
@@ -22,6 +25,19 @@ func (e *Env) RunAgentd(ctx context.Context, l sshlink.Link, in []byte, args ...
 		open = openToRead
 	}
 	return e.runAgentdScript(ctx, l, open, `exec "$data/current/agentd" "$@" --data "$data"`, in, args)
+}
+
+// ListSigners reads the signers of a linked machine over SSH.
+func (e *Env) ListSigners(ctx context.Context, l sshlink.Link) ([]wire.Signer, error) {
+	out, err := e.RunAgentd(ctx, l, nil, "signers", "ls", "--json")
+	if err != nil {
+		return nil, err
+	}
+	var list wire.Signers
+	if err := json.Unmarshal(out, &list); err != nil || list.Schema != wire.SchemaSigners {
+		return nil, errors.New("the machine did not send its signers")
+	}
+	return list.Signers, nil
 }
 
 // NotSignersError says that a machine lacked some of the keys that it was to remove. It has lost the others.

@@ -3,8 +3,6 @@ package signers
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -23,7 +21,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
-	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -137,7 +134,7 @@ func (l signersLister) readFromMachineOrPlane(ctx context.Context, o *fanout.Mac
 		return l.fromPlane(o.ID)
 	}
 
-	keys, err := signersOverSSH(ctx, l.installer, *o.Link)
+	keys, err := l.installer.ListSigners(ctx, *o.Link)
 	if err == nil {
 		doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, ReportAgeS: new(float64)}
 		for _, s := range keys {
@@ -181,18 +178,6 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 }
 
 // signersOverSSH returns the signers of a linked machine.
-func signersOverSSH(ctx context.Context, installer *install.Env, link localstate.Link) ([]wire.Signer, error) {
-	out, err := installer.RunAgentd(ctx, link, nil, "signers", "ls", "--json")
-	if err != nil {
-		return nil, err
-	}
-	var list wire.Signers
-	if err := json.Unmarshal(out, &list); err != nil || list.Schema != wire.SchemaSigners {
-		return nil, errors.New("the machine did not send its signers")
-	}
-	return list.Signers, nil
-}
-
 // peopleTimeout limits how long fleet signers ls waits for the plane to return users' names.
 const peopleTimeout = 5 * time.Second
 

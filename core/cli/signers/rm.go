@@ -72,15 +72,8 @@ type signersRemoval struct {
 	manyMachines        bool // the command line can select more than one machine
 }
 
-// AsOrder returns the order that removes the keys from one machine. If the agent supports it, the order is a repair, so
-// that it does not wait behind orders signed with those keys. It succeeds even if the machine did not have a key.
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.changeTimestampFlag}, r.fingerprints...)...)
-	order.BatchKind = wire.KindSigners
-	order.IsRepair = agentmaint.SupportsMaintenanceOrders(agent)
-	order.InTurn = false
-	order.Lifetime = wire.MaxOrderLifetime
-	return order, nil
+	return agentmaint.RemoveSignersOrder(agent, r.changeTimestampFlag, r.fingerprints), nil
 }
 
 // OverSSH removes the keys from one machine. If the command selects several machines, it is not a failure that one of

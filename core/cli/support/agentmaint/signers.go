@@ -42,3 +42,14 @@ func CountMissingSigners(err error) int {
 	}
 	return 0
 }
+
+// RemoveSignersOrder returns the order that removes the keys from one machine. If the agent supports it, the order is a repair, so
+// that it does not wait behind orders signed with those keys. It succeeds even if the machine did not have a key.
+func RemoveSignersOrder(agent wire.MachineAgent, changeTimestampFlag string, fingerprints []string) Order {
+	order := ShellOrder(install.RemoveSignersOrder, append([]string{changeTimestampFlag}, fingerprints...)...)
+	order.BatchKind = wire.KindSigners
+	order.IsRepair = SupportsMaintenanceOrders(agent)
+	order.InTurn = false
+	order.Lifetime = wire.MaxOrderLifetime
+	return order
+}
