@@ -46,7 +46,7 @@ var shortHelpFlags = map[string][]command.BriefHelpFlag{
 		{Name: "all", Text: "select every machine"},
 		{Name: "or-order", Text: "queue an order if SSH is unavailable"},
 		{Name: "accept-lost-work", Text: "delete workspaces, and abandon running sessions"},
-		{Name: "remove-keys", Text: "remove the team's keys from authorized_keys"},
+		{Name: "remove-keys", Text: "with =false, keep the team's keys in authorized_keys"},
 		{Name: "ignore-missing", Text: "skip machines that are already gone"},
 		{Name: "yes", Text: "do not prompt"},
 		{Name: "dry-run", Text: "only list the machines"},

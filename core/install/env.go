@@ -65,8 +65,8 @@ type Env struct {
 	AllowDowngrade bool
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
-	// RemoveColleagueSSHKeys makes an uninstall remove the colleagues' keys from authorized_keys.
-	RemoveColleagueSSHKeys bool
+	// TeamKeys says what an uninstall does with the team's keys in authorized_keys.
+	TeamKeys TeamKeysChoice
 
 	// ConfirmPlaneMove prints the given lines, the last of which is a yes/no question, and returns the person's answer.
 	// If ConfirmPlaneMove is nil, Options.MoveFromOtherPlane takes effect without confirmation.

@@ -16,6 +16,7 @@ import (
 type uninstaller struct {
 	*linkedMachine
 	orphanServiceHost string // the SSH destination if only the service is left there; otherwise ""
+	teamKeys          *teamKeysRemover
 }
 
 // Uninstall stops agentd, removes the service, deletes the machine record, removes the
@@ -44,6 +45,7 @@ func (op *uninstaller) openInstallation(ctx context.Context, host *installationF
 	if orphan {
 		op.orphanServiceHost = host.conn.currentConn().Config.String()
 	}
+	op.teamKeys = op.env.newTeamKeysRemover(host, inst)
 	return inst, err
 }
 
@@ -61,6 +63,11 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		}
 	}
 
+	isHomeShared, err := op.teamKeys.check(ctx)
+	if err != nil {
+		return err
+	}
+
 	unregister := func(ctx context.Context) (bool, string, error) {
 		return op.inst.UnregisterOrSelfUninstall(ctx, op.env.AcceptLostWork)
 	}
@@ -75,8 +82,12 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
 
-	if err := op.env.reportOrRemoveSSHKeys(ctx, op.runner, op.inst.RemoteShell, op.inst.Facts.Home, op.link.UninstallCommand()); err != nil {
-		return err
+	// The keys go before the files, so that a repeated uninstall still finds the installation. In a shared home they go last, so
+	// that the last of several parallel uninstalls finds no other.
+	if !isHomeShared {
+		if err := op.teamKeys.run(ctx, op.runner, op.link.UninstallCommand()); err != nil {
+			return err
+		}
 	}
 
 	if !op.env.AcceptLostWork {
@@ -85,7 +96,10 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		}
 	}
 
-	return op.runner.RunStep(ctx, "files", op.inst.RemoveFiles)
+	if err := op.runner.RunStep(ctx, "files", op.inst.RemoveFiles); err != nil || !isHomeShared {
+		return err
+	}
+	return op.teamKeys.run(ctx, op.runner, op.link.UninstallCommand())
 }
 
 // deleteOnlyRecord uninstalls a machine whose installation is not on the host. `missing` says why.

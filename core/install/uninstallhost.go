@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshlink"
-	"fleet.example/fleet/core/system/hostshell"
 )
 
 // hostUninstaller is one uninstall at an SSH destination in progress.
@@ -20,7 +19,7 @@ type hostUninstaller struct {
 	onlyScope         string // the only scope to search, or ""
 
 	// Set by "find".
-	facts            *hostshell.Facts
+	teamKeys         *teamKeysRemover
 	inst             *steps.Installation
 	admission        steps.Admission
 	keepRecordReason string // why the machine record is not deleted, or ""
@@ -44,6 +43,9 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult
 		{Name: "host-key", Do: contact.confirmHostKey},
 		{Name: "find", Do: op.findInstallation},
 	})
+	if err == nil {
+		_, err = op.teamKeys.check(ctx)
+	}
 	if err != nil {
 		return p.Result, err
 	}
@@ -53,7 +55,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult
 		if o.Sudo {
 			again = again.WithSudo()
 		}
-		return e.reportOrRemoveSSHKeys(ctx, p, hostshell.NewPluginHost(op.conn, op.facts), op.facts.Home, again.UninstallCommand())
+		return op.teamKeys.run(ctx, p, again.UninstallCommand())
 	}
 
 	if op.inst == nil {
@@ -91,8 +93,8 @@ func (op *hostUninstaller) findInstallation(ctx context.Context) (bool, string, 
 		return false, "", err
 	}
 
-	op.facts = host.facts
 	op.inst, _, err = openToRemove(ctx, host, op.onlyScope)
+	op.teamKeys = op.env.newTeamKeysRemover(host, op.inst)
 	if op.ignoreMissing && steps.HasCode(err, codeNotInstalled) {
 		return true, "no agent is installed", nil
 	}

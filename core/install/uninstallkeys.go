@@ -7,10 +7,15 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/plugins/sdk"
@@ -19,48 +24,143 @@ import (
 // StepKeys is the step of an uninstall that finds colleagues' keys in authorized_keys. It exists only if there are some.
 const StepKeys = "keys"
 
-// reportOrRemoveSSHKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys.
-// The caller's own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
-func (e *Env) reportOrRemoveSSHKeys(ctx context.Context, p *steps.StepRunner, host *hostshell.PluginHost, home string, again []string) error {
-	file := path.Join(home, ".ssh/authorized_keys")
-	content, truncated, err := host.ReadFile(ctx, file, sdk.MaxRead)
-	if err != nil && e.RemoveColleagueSSHKeys && !errors.Is(err, fs.ErrNotExist) {
+// TeamKeysChoice says what an uninstall does with the keys that fleet has written into authorized_keys. No later removal of a
+// member reaches keys that stay. The caller's own keys always stay.
+type TeamKeysChoice int
+
+const (
+	// RemoveKeysIfSafe keeps the keys for another installation in the same home. It refuses the uninstall if the caller would
+	// have no key left, because nobody might.
+	RemoveKeysIfSafe TeamKeysChoice = iota
+	// RemoveKeys removes them even in those cases.
+	RemoveKeys
+	// KeepKeys only reports them.
+	KeepKeys
+)
+
+// KeepKeysHint is the remedy if an uninstall cannot remove the team's keys.
+const KeepKeysHint = "to uninstall and leave the keys, add --remove-keys=false"
+
+// teamKeysRemover handles the authorized_keys file of one uninstall.
+type teamKeysRemover struct {
+	choice   TeamKeysChoice
+	ownKeys  []string // fingerprints
+	host     *hostshell.PluginHost
+	file     string
+	dataDirs []string // where the account's installations are, or would be
+	ownDir   string   // the data directory that is being removed, or ""
+}
+
+func (e *Env) newTeamKeysRemover(finder *installationFinder, inst *steps.Installation) *teamKeysRemover {
+	dirs := finder.locations.DirsByScope
+	r := &teamKeysRemover{choice: e.TeamKeys, host: hostshell.NewPluginHost(finder.conn, finder.facts),
+		file:     path.Join(finder.facts.Home, ".ssh/authorized_keys"),
+		dataDirs: []string{dirs[agentpath.ScopeSystem].Data, dirs[agentpath.ScopeUser].Data}}
+	if inst != nil {
+		r.ownDir = inst.Dirs.Data
+	}
+	if e.Links != nil {
+		r.ownKeys = e.Links.OwnKeyFingerprints()
+	}
+	return r
+}
+
+// teamKeysPlan is the decision about the current content of the file.
+type teamKeysPlan struct {
+	people     string // whose keys the team's block has, except the caller's; "" if there is nothing to do
+	rest       string // the file without those keys
+	sharingDir string // another installation that maintains the block
+	obstacle   error  // why the keys cannot be removed
+}
+
+// otherInstallationScript prints the first installation other than $1: in system scope ($2), or of any host beside $3.
+const otherInstallationScript = `
+for dir in "$2" "${3%/*}"/*; do
+  if [ -e "$dir/installation" ] && ! [ "$dir" -ef "$1" ]; then echo "$dir"; break; fi
+done`
+
+func (r *teamKeysRemover) plan(ctx context.Context) (plan teamKeysPlan, _ error) {
+	content, truncated, err := r.host.ReadFile(ctx, r.file, sdk.MaxRead)
+	if err != nil && r.choice == RemoveKeys && !errors.Is(err, fs.ErrNotExist) { // otherwise, fleet cannot have written it either
+		return plan, err
+	}
+
+	rest, names := signerfile.StripTeamAuthorizedKeys(string(content), r.ownKeys)
+	plan = teamKeysPlan{people: strings.Join(names, ", "), rest: rest}
+	if len(names) == 0 || r.choice == KeepKeys {
+		return plan, nil
+	}
+
+	if r.choice == RemoveKeysIfSafe {
+		script := hostshell.Script{Args: append([]string{r.ownDir}, r.dataDirs...), Body: otherInstallationScript}
+		other, err := r.host.RunForOutput(ctx, false, script)
+		if plan.sharingDir = strings.TrimSpace(string(other)); err != nil || plan.sharingDir != "" {
+			return plan, err
+		}
+	}
+
+	refusal := func(why, hint string) error {
+		return fault.New(fault.Refused, "not_confirmed", "nothing was removed: %s contains the keys of %s, and %s", r.file, plan.people, why).
+			WithHint("%s", hint+KeepKeysHint)
+	}
+	switch {
+	case truncated:
+		plan.obstacle = refusal("is too long for fleet to edit", "")
+	case len(r.ownKeys) == 0:
+		plan.obstacle = refusal("fleet does not know which is yours, because you are not logged in", "to remove the others, run fleet login first\n")
+	case r.choice == RemoveKeysIfSafe && !containsAnyKey(rest, r.ownKeys):
+		plan.obstacle = refusal("removing them could lock everyone out", "to remove them anyway, add --remove-keys\n")
+	}
+	return plan, nil
+}
+
+func containsAnyKey(authorizedKeys string, fingerprints []string) bool {
+	for line := range strings.Lines(authorizedKeys) {
+		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
+		if err == nil && slices.Contains(fingerprints, ssh.FingerprintSHA256(key)) {
+			return true
+		}
+	}
+	return false
+}
+
+// check runs before anything is removed, and fails if the user must decide. It reports whether the home is shared.
+func (r *teamKeysRemover) check(ctx context.Context) (isShared bool, _ error) {
+	plan, err := r.plan(ctx)
+	return plan.sharingDir != "", cmp.Or(err, plan.obstacle)
+}
+
+// run removes the keys, or says why they stay. "again" is the uninstall at this host.
+func (r *teamKeysRemover) run(ctx context.Context, p *steps.StepRunner, again []string) error {
+	plan, err := r.plan(ctx)
+	if err != nil || plan.people == "" {
 		return err
 	}
 
-	own := e.ownKeyFingerprints()
-	rest, names := signerfile.StripTeamAuthorizedKeys(string(content), own)
-	if len(names) == 0 {
-		return nil
-	}
-
-	people := strings.Join(names, ", ")
 	return p.RunStep(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
-		switch {
-		case !e.RemoveColleagueSSHKeys:
-			line := printable.ShellCommand(append(again, "--ignore-missing", "--remove-keys")...)
-			return true, file + " still contains the keys of " + people + "; to remove them: " + line, nil
-		case truncated:
-			return false, "", fmt.Errorf("%s is too long for fleet to edit", file)
-		case len(own) == 0:
-			return false, "", fmt.Errorf("fleet does not know which key in %s is yours, because you are not logged in", file)
+		remaining := r.file + " still contains the keys of " + plan.people
+		if plan.sharingDir != "" {
+			return true, remaining + ", because the installation in " + plan.sharingDir + " maintains them", nil
+		}
+		if r.choice == KeepKeys || plan.obstacle != nil {
+			return true, remaining + "; to remove them: " + printable.ShellCommand(append(again, "--ignore-missing", "--remove-keys")...), nil
 		}
 
-		target, err := host.RunForOutput(ctx, false, hostshell.Script{Args: []string{file}, Body: `if [ -L "$1" ]; then readlink -f "$1"; fi`})
-		if err != nil {
-			return false, "", err
+		if err := r.write(ctx, plan.rest); err != nil {
+			return false, "", steps.AddHint(fmt.Errorf("cannot remove the keys of %s: %w", plan.people, err), KeepKeysHint)
 		}
-
-		file := cmp.Or(strings.TrimSuffix(string(target), "\n"), file) // a symbolic link stays one
-		_, err = host.WriteFile(ctx, file, []byte(cmp.Or(rest, "\n")), 0o600, false)
-		return false, "removed the keys of " + people + " from " + file, err
+		return false, "removed the keys of " + plan.people + " from " + r.file, nil
 	})
 }
 
-// ownKeyFingerprints returns the fingerprints of the caller's keys.
-func (e *Env) ownKeyFingerprints() []string {
-	if e.Links == nil {
-		return nil
+// write replaces the file that the path leads to, so that a symbolic link stays one.
+func (r *teamKeysRemover) write(ctx context.Context, content string) error {
+	target, err := r.host.RunForOutput(ctx, false, hostshell.Script{Args: []string{r.file}, Body: `if [ -L "$1" ]; then readlink -f "$1"; fi`})
+	if err != nil {
+		return err
 	}
-	return e.Links.OwnKeyFingerprints()
+
+	file := cmp.Or(strings.TrimSuffix(string(target), "\n"), r.file)
+	_, err = r.host.WriteFile(ctx, file, []byte(cmp.Or(content, "\n")), 0o600, false)
+	return err
 }

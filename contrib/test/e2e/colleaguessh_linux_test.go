@@ -68,10 +68,25 @@ func TestColleaguesSSHCausesNoProblem(t *testing.T) { // R2, R50
 
 	w.movesLinkUnderColleague(h, mo.world)
 
-	_, hint, _ := strings.Cut(w.run("fleet", "uninstall", "web", "--accept-lost-work").err, "keys of mo; to remove them: fleet ")
-	hint, _, _ = strings.Cut(hint, "\n")
-	w.shows("removed the keys of mo", strings.Fields(hint)...)
-	w.nothing(h, "dana", "grep ' mo$' .ssh/authorized_keys")
+	w.removesTeamKeys(h, mo)
+}
+
+// removesTeamKeys uninstalls the machine, whose authorized_keys has the keys of the user and of mo.
+func (w *world) removesTeamKeys(h *lab.Host, mo *computer) {
+	const keysOfMo = "grep ' mo$' .ssh/authorized_keys"
+	const other = ".local/share/fleet-agent/other"
+	again := slices.Concat([]string{"uninstall", "--ignore-missing", "--accept-lost-work"}, w.dest(h, "dana"), []string{"-p", "2222"})
+	w.sh(h, "dana", "cp .ssh/authorized_keys all; sed -i '/ mo$/d' .ssh/authorized_keys")
+	mo.fails(9, "could lock everyone out", again...) // like a job, mo logs in with a key that is not the team's
+
+	w.sh(h, "dana", "cp all .ssh/authorized_keys; mkdir "+other+"; touch "+other+"/installation")
+	w.fails(0, other+" maintains them", "uninstall", "web", "--accept-lost-work")
+	w.sh(h, "dana", keysOfMo+" && rm -r "+other)
+
+	w.fails(0, "keys of mo; to remove them: fleet uninstall", append(again, "--remove-keys=false")...)
+	w.shows("removed the keys of mo", again...)
+	w.nothing(h, "dana", keysOfMo)
+	w.sh(h, "dana", "[ $(grep -c ^ssh- .ssh/authorized_keys) = $(($(grep -c ^ssh- all) - 1)) ]")
 }
 
 // meetsNobodyAfterWrongHostKey gives the host another key for a moment. sshd reads its keys for each connection.

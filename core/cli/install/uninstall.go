@@ -26,6 +26,7 @@ type uninstallOptions struct {
 	requiredMachineID    string
 	acceptLostWork       bool
 	removeAuthorizedKeys bool
+	removeKeysSet        bool
 	sudo                 bool
 	orderFallback        agentmaint.Options
 }
@@ -52,13 +53,18 @@ files of workspaces created with --root. Commands in running sessions continue, 
 longer attach to them. The flag also deletes your files beside a workspace, and unsaved work from
 removed workspaces. Without it, both stay on the machine.
 
+fleet also removes the team's keys from authorized_keys, except yours, unless another installation
+shares the home. If you would have no key left there, you must pass --remove-keys or
+--remove-keys=false. An order cannot remove them, so a team that syncs keys needs the latter.
+
 ` + agentmaint.OrOrderHelp + `
 
 Reinstalling needs access to the machine, so fleet asks before it chooses an order by itself. A
 script needs --or-order.`,
 		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orderFallback.Flags(), command.Flags{
-			command.Bool(&opts.removeAuthorizedKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),
+			command.Bool(&opts.removeAuthorizedKeys, "remove-keys", "remove the team's keys from authorized_keys even if you have none there; =false keeps them").
+				TrackSet(&opts.removeKeysSet),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions would be lost"),
 		}),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
@@ -101,15 +107,29 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 		return err
 	}
 
-	return opts.orderFallback.RunChange(ctx, c, sel,
-		uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeAuthorizedKeys: opts.removeAuthorizedKeys})
+	change := uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, teamKeys: opts.teamKeysChoice()}
+	if p, err := c.Factory.Plane(); err == nil && p.Team() != nil && p.Team().Settings != nil {
+		change.teamSyncsKeys = p.Team().Settings.SyncAuthorizedKeys
+	}
+	return opts.orderFallback.RunChange(ctx, c, sel, change)
+}
+
+func (opts *uninstallOptions) teamKeysChoice() install.TeamKeysChoice {
+	switch {
+	case opts.removeAuthorizedKeys:
+		return install.RemoveKeys
+	case opts.removeKeysSet:
+		return install.KeepKeys
+	}
+	return install.RemoveKeysIfSafe
 }
 
 // uninstall implements agentmaint.Change and agentmaint.Finisher.
 type uninstall struct {
-	installer            *agentmaint.Installer
-	acceptLostWork       bool
-	removeAuthorizedKeys bool
+	installer      *agentmaint.Installer
+	acceptLostWork bool
+	teamKeys       install.TeamKeysChoice
+	teamSyncsKeys  bool // the team keeps its keys in authorized_keys
 }
 
 func (u uninstall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
@@ -131,7 +151,7 @@ func warnOfLeftovers(c *command.Call, doc *wire.InstallResult) {
 
 func (u uninstall) runSteps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
 	in.AcceptLostWork = u.acceptLostWork
-	in.RemoveColleagueSSHKeys = u.removeAuthorizedKeys
+	in.TeamKeys = u.teamKeys
 	return in.Uninstall(ctx, link)
 }
 
@@ -171,7 +191,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	}
 
 	in.AcceptLostWork = opts.acceptLostWork
-	in.RemoveColleagueSSHKeys = opts.removeAuthorizedKeys
+	in.TeamKeys = opts.teamKeysChoice()
 	progress := installenv.ShowProgress(c.Call, in)
 	o.IgnoreMissingAgent = fanout.HasIgnoreMissingFlag(c.Call)
 	if c.Interactive() && !c.WantsJSON() {

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/text/phrase"
@@ -22,6 +23,11 @@ const uninstallTimeout = time.Minute
 const slowUninstallThreshold = 5 * time.Second
 
 func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
+	if u.teamKeys == install.RemoveKeys || (u.teamKeys == install.RemoveKeysIfSafe && u.teamSyncsKeys) {
+		return agentmaint.Order{}, fault.New(fault.Refused, "not_confirmed",
+			"nothing was removed: the machine is not reachable over SSH, and an order cannot remove the team's keys from authorized_keys").
+			WithHint(install.KeepKeysHint)
+	}
 	if u.acceptLostWork {
 		return agentmaint.AgentdOrder("uninstall", "--accept-lost-work"), nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -46,6 +47,22 @@ func TestShutdownIsNotTakenForUninstall(t *testing.T) {
 		got := awaitUninstall(t.Context(), client, m.ID, time.Now().Add(c.left), func() { explained = true })
 		if got != c.uninstalled || explained != c.explained {
 			t.Errorf("got uninstalled=%t and explained=%t, want %+v", got, explained, c)
+		}
+	}
+}
+
+func TestOrderNeedsDecisionAboutTeamKeys(t *testing.T) {
+	for _, c := range []struct {
+		change    uninstall
+		isRefused bool
+	}{
+		{uninstall{}, false},
+		{uninstall{teamSyncsKeys: true}, true},
+		{uninstall{teamSyncsKeys: true, teamKeys: install.KeepKeys}, false},
+		{uninstall{teamKeys: install.RemoveKeys}, true},
+	} {
+		if _, err := c.change.AsOrder(wire.MachineAgent{}); (err != nil) != c.isRefused {
+			t.Errorf("%+v: got error %v", c.change, err)
 		}
 	}
 }

@@ -80,7 +80,7 @@ func (in *Installer) RunOnMachine(ctx context.Context, one *fanout.MachineCall, 
 // describeResult returns the result line for one machine. `done` is the text to use if the machine was changed.
 func describeResult(done string, doc *wire.InstallResult) string {
 	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.InstallStep) bool {
-		return s.Name == steps.StepStayUp || s.Status == wire.StepWarn
+		return s.Name == steps.StepStayUp || s.Name == install.StepKeys || s.Status == wire.StepWarn
 	})
 	if n := len(own); n > 0 && own[n-1].Status == wire.StepSkipped && own[n-1].Detail != "" {
 		return own[n-1].Detail
