@@ -3,12 +3,13 @@
 package machine
 
 import (
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/remote/reach"
 )
 
 // Commands returns the commands of this package.
-func Commands(via reach.Reach) []*command.Command {
+func Commands(b installenv.Build, via reach.Reach) []*command.Command {
 	return []*command.Command{
 		deleteCommand(),
 		eventsCommand(),
@@ -17,7 +18,7 @@ func Commands(via reach.Reach) []*command.Command {
 		overviewCommand(),
 		renameCommand(via),
 		showCommand(),
-		transferCommand(),
+		transferCommand(b),
 		waitCommand(),
 	}
 }

@@ -1,14 +1,19 @@
 package machine
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
@@ -16,28 +21,35 @@ import (
 )
 
 type transferOptions struct {
-	newOwner   string
-	keepOrders bool
+	newOwner    string
+	keepOrders  bool
+	signKeyFile string
 }
 
 var transferSpec = fanout.CommandSpec{DryRunVerb: "transfer"}
 
-func transferCommand() *command.Command {
+func transferCommand(b installenv.Build) *command.Command {
 	var opts transferOptions
 	return &command.Command{
 		Name:      "transfer",
 		ArgsUsage: "MACHINE…|SELECTOR --to PERSON",
 		Summary:   "transfer machines to another user",
-		Help: `The machine keeps its credential, name and labels. It also keeps its signers until the new owner
-replaces them with fleet signers. Members can transfer their own machines; operators and owners
-can transfer any machine. The plane cancels the machine's waiting orders, unless you add
---keep-orders.`,
+		Help: `The machine keeps its credential, name and labels. Members can transfer their own machines;
+operators and owners can transfer any machine. The plane cancels the machine's waiting orders,
+unless you add --keep-orders.
+
+Without a team, fleet also removes the former owner's key from the signers, over SSH or with an
+order. Add the new owner's key first, with fleet signers add. If no other signer has full access,
+or the machine is offline, the key stays and the command exits with 9. SSH logins do not change.`,
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.newOwner, "to", "", "`PERSON` who becomes the owner"),
 			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the machines' waiting orders"),
+			keyring.SignKeyFlag(&opts.signKeyFile),
 		).With(transferSpec.Flags()...),
 		MaxArgs: -1,
-		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runTransfer(ctx, c, opts) }),
+		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+			return runTransfer(ctx, e, c, opts)
+		})),
 	}
 }
 
@@ -51,7 +63,7 @@ func (o transferOptions) check(c *command.Call) error {
 	return nil
 }
 
-func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) error {
+func runTransfer(ctx context.Context, e *installenv.Env, c *factory.Call, opts transferOptions) error {
 	selection, err := transferSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
@@ -69,8 +81,27 @@ func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) err
 		return err
 	}
 	links := planeops.LinksOrNil(plane)
-	return selection.RunEach(ctx, c, machines, func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-		return transferOne(ctx, client, links, one, opts)
+	handover := agentmaint.NewHandover(e, c, client, opts.newOwner, opts.signKeyFile)
+	defer handover.Close()
+
+	return selection.RunEach(ctx, c, machines, func(ctx context.Context, one *fanout.MachineCall) (outcome fanout.Outcome, _ error) {
+		if plane.Team() != nil { // the member list decides who signs
+			return transferOne(ctx, client, links, one, opts)
+		}
+
+		m := one.Machine
+		if i := slices.IndexFunc(links, func(l localstate.Link) bool { return l.MachineID == m.ID }); i >= 0 {
+			m.Link = &links[i]
+		}
+
+		result, err := handover.Run(ctx, m, func() (err error) {
+			outcome, err = transferOne(ctx, client, links, one, opts)
+			return err
+		})
+		if result.Note != "" {
+			one.Notef("%s", result.Note)
+		}
+		return outcome, cmp.Or(err, result.Incomplete)
 	}, nil)
 }
 
