@@ -30,7 +30,8 @@ func (p *Plan) findEarlierOrders(ctx context.Context, pending []*PendingOrder) {
 	earlier := map[string]wire.OrderRecord{}
 	submitter, err := p.client.CallerName(ctx)
 	if err == nil {
-		err = p.client.VerifyingClient.EachOrder(ctx, wire.OrderFilter{BatchID: p.request.BatchID, Submitter: submitter}, func(o wire.OrderRecord, _ int) error {
+		filter := wire.OrderFilter{BatchID: p.request.BatchID, Submitter: submitter}
+		err = p.client.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			earlier[o.Machine] = o
 			return nil
 		})
