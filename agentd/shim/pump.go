@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/core/system/pipesize"
 )
 
 const (
@@ -70,7 +71,7 @@ func (p *pumps) pumpStream(i int) {
 		}
 		if len(framed) == slotSize && len(b.payloads) == 1 { // the command probably has much more output
 			b = newOutputBatch(maxBatch)
-			enlargePipe(f, pipeSize)
+			pipesize.Enlarge(f, pipeSize)
 		}
 	}
 
