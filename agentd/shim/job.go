@@ -30,7 +30,7 @@ var errJobEnded = errors.New("the command has already exited")
 
 // job is a session's command together with every process that descends from it.
 //
-// A job that is not cut off ends with its command, and its other processes continue. A job that is cut off ends only
+// A job that is not cut off ends with its command, or with `openOutput`, and its other processes continue. A job that is cut off ends only
 // when it has no process left, so the session, and with it the order, runs as long as any of its work does.
 //
 // Only job.waitWithTimeLimit reaps children, and it holds the mutex to do so. While `commandExit` is nil, the command's PID therefore
@@ -47,6 +47,7 @@ type job struct {
 	cutOffOnCommandExit bool
 
 	mu          sync.Mutex
+	openOutput  <-chan struct{}   // if not nil, the job lasts until this is closed, even if its command has exited
 	commandExit *wire.SessionExit // how the command ended; nil until it is reaped
 	ended       bool              // the job has ended and accepts no more signals
 	cutOffCause string            // why the job is cut off, or ""
@@ -66,7 +67,24 @@ func (j *job) signalGroupByName(name string) error {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
+	endsWait := sig == unix.SIGINT || sig == unix.SIGTERM || sig == unix.SIGHUP || sig == unix.SIGQUIT
+	if endsWait && j.commandExit != nil && j.openOutput != nil && !j.ended { // like ssh, leave the background processes running
+		j.commandExit.Code = 128 + int(sig)
+		j.commandExit.Signal = strings.TrimPrefix(unix.SignalName(sig), "SIG")
+		j.openOutput = nil
+		j.wakeUp()
+		return nil
+	}
 	return j.signalGroup(sig)
+}
+
+// setOpenOutput sets `openOutput`, and returns it.
+func (j *job) setOpenOutput(ended <-chan struct{}) <-chan struct{} {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.openOutput = ended
+	return ended
 }
 
 // signalGroup signals the command's process group. The caller holds the mutex.
@@ -147,6 +165,10 @@ func (j *job) setCutOffCause(cause string) {
 	if j.cutOffCause == "" {
 		j.cutOffCause = cause
 	}
+	j.wakeUp()
+}
+
+func (j *job) wakeUp() {
 	select {
 	case j.wake <- struct{}{}:
 	default:
@@ -170,6 +192,10 @@ type terminationState struct {
 // terminates the job after `limit`, unless that is 0; this time pauses while the machine is suspended. It calls
 // report() whenever the progress has changed.
 func (j *job) waitWithTimeLimit(from caughtSignals, limit time.Duration, report func(terminationState)) (_ wire.SessionExit, cause string) {
+	j.mu.Lock()
+	outputEnded := j.openOutput
+	j.mu.Unlock()
+
 	var timeout, again <-chan time.Time
 	if limit > 0 && j.carrierIsUnfinished == nil {
 		timeout = time.After(limit)
@@ -205,6 +231,8 @@ func (j *job) waitWithTimeLimit(from caughtSignals, limit time.Duration, report 
 			}
 		case <-timeout:
 			j.terminate(wire.OrderTimedOut)
+		case <-outputEnded:
+			outputEnded = j.setOpenOutput(nil)
 		case <-j.wake:
 		case <-again:
 		}
@@ -228,7 +256,8 @@ func (j *job) reapAndSignal() (_ terminationState, delay time.Duration, over boo
 	}
 
 	now := terminationState{cutOffCause: j.cutOffCause}
-	if j.commandExit != nil {
+	awaitsOutput := j.openOutput != nil && j.cutOffCause == ""
+	if j.commandExit != nil && !awaitsOutput {
 		if j.cutOffCause == "" || !hasProcessesLeft(j.leaderPID, hasChildren) {
 			j.ended = true
 			j.commandExit.At = wire.Time{Time: time.Now()}

@@ -96,6 +96,11 @@ func commandScenes() (scenes []scene) {
 	}
 
 	return append(scenes, scene{
+		name: "rsh/background process writes last", fleet: commandStreams[1].fleet, openSSH: sshLine, want: "the payload, exit 3",
+		play: func(s *stage, line string) string { // a session of exec stops reading after a second
+			return s.startScript(line, "{ sleep 2; cat /opt/payload; } & exit 3").outcome()
+		},
+	}, scene{
 		name: "rsh/client is terminated", fleet: commandStreams[1].fleet, openSSH: sshLine, want: commandEnded,
 		play: func(s *stage, line string) string { return s.signalClient(line, syscall.SIGTERM) },
 	})
