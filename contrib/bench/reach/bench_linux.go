@@ -6,6 +6,7 @@
 //   - connect: commands that first have to open a connection to the host
 //   - trips: the same with a round trip of one second, to count the round trips
 //   - script: scripts of ten commands that begin without a connection
+//   - plainssh: ssh through fleet ssh-setup
 //   - jumps: new connections through two jump hosts
 //   - many: installs and commands on many machines, compared with pdsh, clush and pssh, and behind a jump host
 //   - sudo: commands as root on one and on many hosts, compared with the same tools and sudo
@@ -91,7 +92,7 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
 		{"script", script}, {"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"smallfiles", smallCopies},
 		{"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"streams", streams},
-		{"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
+		{"plainssh", plainSSH}, {"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
 		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays},
 		{"download", download}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback}} {
 		if part != "" && part != p.name {

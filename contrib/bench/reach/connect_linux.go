@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
@@ -35,6 +36,21 @@ func script(ctx context.Context, b *bench) error {
 	return turnsApart(5, stopMux,
 		tenTimes("ten times ssh true", `ssh -F "$0" box true`),
 		tenTimes("ten times fleet exec true", "fleet exec box -- true"))
+}
+
+// plainSSH compares ssh through fleet ssh-setup, over an open connection of the mux, with ssh to the same host.
+func plainSSH(ctx context.Context, b *bench) error {
+	return onFarBox(ctx, b, func(f farBox) error {
+		if err := errors.Join(f.prepareStreams(256, lab.Distance{RoundTrip: roundTrip}), f.script("fleet ssh-setup --add-to fleet_config")); err != nil {
+			return err
+		}
+
+		const direct, proxied = "ssh -F config -o ControlPath=none box ", "ssh -F fleet_config box.fleet "
+		return errors.Join(
+			turns(9, f.stream(direct+"true"), f.stream(proxied+"true")),
+			turns(farRounds, f.stream(direct+"cat large >received"), f.stream(proxied+"cat large >received"),
+				f.stream(direct+"cksum <large"), f.stream(proxied+"cksum <large")))
+	})
 }
 
 func connectAt(ctx context.Context, b *bench, roundTrip time.Duration, nearRounds, farRounds int) (err error) {
