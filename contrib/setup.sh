@@ -14,7 +14,7 @@ set -eu
 keys='openssh-client'                       # signs artifacts
 sshd='openssh-server'
 host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables e2fsprogs' # contrib/test/lab, as root
-accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync strace qemu-user-static bindfs acl polkitd' # difficult hosts, as root
+accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync strace qemu-user-static bindfs sshfs acl polkitd' # difficult hosts, as root
 judges='curl jq python3 libplist-utils prometheus chromium ansible-core tmux vim' # plistutil, promtool, a browser and ansible-inventory; tmux and vim compare screens
 packaging='rpm man-db bash-completion lintian rpmlint libarchive-tools' # the tests of packages and manual pages
 database='postgresql libfaketime'           # contrib/test/pgtest, and a database with a wrong clock

@@ -31,7 +31,7 @@ var guessedCommandHints = map[string]remedy.Step{
 	"mute":             remedy.Accept("to report a machine only after 30 days offline", "label", "MACHINE", "fleet.silence=30d").WithPlaceholder(),
 	"unmute":           remedy.Fix("to report a machine as soon as it goes offline", "label", "MACHINE", "fleet.silence-").WithPlaceholder(),
 	"deploy":           remedy.Fix("to deploy a version", "run", "MACHINE", "--release", "NAME=VERSION", "--script", "FILE").WithPlaceholder(),
-	"rsync":            remedy.Inspect("to use rsync through fleet, see", "help", "rsh"),
+	"rsync":            remedy.Inspect("to use rsync through fleet, see", "help", "ssh-setup"),
 	"cancel":           remedy.Fix("to cancel the waiting orders of a rollout", "order", "cancel", "ID").WithPlaceholder(),
 	"inventory":        remedy.Inspect("to print an inventory for Ansible", "ls", "-o", "ansible"),
 	"rm":               remedy.Inspect("fleet uninstall removes a machine's agent, and fleet delete only revokes the machine; see", "help", "uninstall"),

@@ -15,6 +15,7 @@ To add a machine:
 To run a command:
   fleet exec          now, on machines that are online, like ssh
   fleet run           on online or offline machines, or as a rollout
+  fleet ssh-setup     once, so that ssh, editors and Ansible reach NAME.fleet
 
 To find out what happened:
   fleet sessions      what is running on a machine; with --since, who did what

@@ -50,7 +50,7 @@ var fileScenes = []scene{
 		fleet: `fleet cp $M:/opt/large $M.dir/got >&2`, openSSH: `scp -F ssh_config $M:/opt/large $M.dir/got`,
 		want: `"", exit 0`,
 		play: func(s *stage, line string) string {
-			dir := s.dir + "/" + s.route.account.Name + ".dir"
+			dir := s.dir + "/" + s.runScript("printf %s $M.dir").out
 			s.check(os.Mkdir(dir, 0o700))
 			p := s.start(line)
 			s.sys("env", "-C", dir, "sh", "-c", awaitPartialCopy)

@@ -195,10 +195,8 @@ func (s scripts) updatesNoAgent() {
 }
 
 func (s scripts) ansibleLogsInOnce() {
-	s.wantLogins(1, `printf '#!/bin/sh\nexec fleet rsh "$@"\n' >fleet-ssh; chmod +x fleet-ssh
-export ANSIBLE_SSH_EXECUTABLE=$PWD/fleet-ssh ANSIBLE_SSH_TRANSFER_METHOD=piped ANSIBLE_PIPELINING=1
-fleet ls -o ansible >inventory
-echo '[{hosts: all, gather_facts: false, tasks: [{copy: content=played dest=~/played}, {ping: }]}]' >site.yml
-ansible-playbook -i inventory site.yml </dev/null 2>&1`)
+	s.saveScript("inventory.ini", "box\n")
+	s.saveScript("site.yml", "[{hosts: all, gather_facts: false, tasks: [{copy: content=played dest=~/played}, {ping: }]}]")
+	s.wantLogins(1, "export ANSIBLE_SSH_ARGS=-oControlPath=none; "+s.ansibleRecipe())
 	s.sh(s.h, "dana", "grep -q played played")
 }

@@ -153,8 +153,8 @@ func (s passwordServers) playbookRunsUnchanged() {
 	s.sh(s.web, "root", "echo 'Defaults:root !requiretty' >/etc/sudoers.d/pipelining")
 	defer s.sh(s.web, "root", "rm /etc/sudoers.d/pipelining")
 	s.saveScript("site.yml", "- hosts: web\n  remote_user: mo\n  become: true\n  gather_facts: false\n  tasks:\n  - copy: content=played dest=/etc/played\n")
-	recipe := regexp.MustCompile("(?s)```sh\n([^`]*ansible-playbook[^`]*)```").FindStringSubmatch(readMatching(s.t, "../../../docs/guides/*.md"))
-	once := strings.TrimSpace(recipe[1]) + " -e ansible_user=root\n"
+	s.saveScript("inventory.ini", "[web]\nweb1\n")
+	once := s.ansibleRecipe() + " -e ansible_user=root\n"
 	s.withAskpass(sudoPassword).inShell().must("sh", "-ec", "cd "+s.dir+"\n"+once+once)
 	s.sh(s.web, "root", "grep -q played /etc/played")
 	if prompts := s.readFile("prompts"); strings.Count(prompts, "sudo password") != 1 {

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 func TestSessionsOmitOwnScripts(t *testing.T) {
@@ -14,7 +15,7 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 	}
 
 	for want, s := range map[string]wire.Session{
-		"uptime | wc":            shell("", loginShellScript, "sh", "uptime | wc"),
+		"uptime | wc":            shell("", reach.LoginShellScript, "sh", "uptime | wc"),
 		"meeting":                {OrderID: "o_1", RelayPerson: "dana", Argv: []string{"/data/fleet-plugins", wire.RelaySubcommand}},
 		"agentd restart":         shell("o_1", agentmaint.AgentdScript, "agentd", "restart"),
 		"agentd signers sync":    shell("o_1", install.SyncSignersOrder, "agentd", "a long list", "", "signers sync"),
