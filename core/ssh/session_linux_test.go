@@ -284,6 +284,16 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 	if f := fault.Of(err); f == nil || f.Code != "hung_up" || !strings.Contains(f.Hint, "MaxStartups") {
 		t.Errorf(`Dial: got %v, want a fault with code "hung_up" and hint containing "MaxStartups"`, err)
 	}
+
+	o.params.NoRetry = true // as for a further login (R32)
+	o.params.Notef = func(format string, args ...any) {
+		if note := fmt.Sprintf(format, args...); strings.Contains(note, "trying again") {
+			t.Errorf("with NoRetry: %s", note)
+		}
+	}
+	if _, err := fleetssh.Dial(t.Context(), o.params); fault.CodeOf(err) != "hung_up" {
+		t.Errorf(`with NoRetry: got %v, want the code "hung_up"`, err)
+	}
 }
 
 // fleet itself must refuse the directory, because the bridge program of an older agentd does not
