@@ -95,16 +95,18 @@ func (s *stage) awaitLanes() {
 	})
 }
 
-// awaitFurtherConns waits until each further connection carries its two lanes.
+// awaitFurtherConns waits until a stream uses further connections. Their number depends on the logins of the earlier scenes.
 func (s *stage) awaitFurtherConns() {
+	const clientsEach = 3 // two lanes and a watch
 	s.poll("further connections", func() error {
-		conns, lanes := s.mux().Connections, 0
+		conns, further, clients := s.mux().Connections, 0, 0
 		for _, conn := range conns {
-			if strings.HasSuffix(conn.TypedHost, " (lanes)") {
-				lanes += conn.Clients
+			if strings.HasSuffix(conn.TypedHost, " (lanes)") && conn.Clients > 0 {
+				further++
+				clients += conn.Clients
 			}
 		}
-		if streams := s.resources().streams; lanes != 8 || streams < 1+4+8 {
+		if streams := s.resources().streams; further == 0 || clients != further*clientsEach || streams < 1+4+2*(1+further) {
 			return fmt.Errorf("the agent has %d connections, and the mux %+v", streams, conns)
 		}
 		return nil

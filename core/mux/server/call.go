@@ -255,7 +255,7 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.RouteFunc) (net.Co
 	if h.Op == mux.OpState {
 		return nil, &mux.Answer{ConnState: c.server.connState(h)}, nil
 	}
-	if h.Op != mux.OpStream && h.Op != mux.OpLane && h.Op != mux.OpToken {
+	if h.Op != mux.OpStream && h.Op != mux.OpLane && h.Op != mux.OpWatch && h.Op != mux.OpToken {
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
 	}
 

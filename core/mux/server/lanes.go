@@ -4,19 +4,44 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strconv"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
 // A fast stream asks for lanes (package stripe), on its own SSH connection or on further ones.
 //
-// Invariant (R32): a further SSH login follows only an unattended one, and none comes within loginPause of a failed or attended
-// further login. Nothing but lanes uses or waits for a further connection.
+// Invariants (R32):
+//
+//   - A further SSH login follows only an unattended one. Nothing but lanes uses or waits for its connection.
+//   - It begins only if the LoginBudget grants it, and is a single attempt. If it fails, no process of the account tries that host
+//     again for an hour. If it was attended, or its sudo fails, this process does not.
+//   - It continues when its stream ends. A mux that closes the connection or exits first gives it mux.LoginGrace to finish, because
+//     a server can count an abandoned login as a failed one.
+
+// LoginBudget counts further logins across processes. See localstate.Dirs.ReserveFurtherLogin.
+type LoginBudget interface {
+	ReserveFurtherLogin(ctx context.Context, host string) error
+	PauseFurtherLogins(ctx context.Context, host string) error
+}
+
+// budgetHost leaves out the user, because a firewall does not know it.
+func budgetHost(route *sshconfig.Chain) string {
+	return net.JoinHostPort(route.Target.HostName, strconv.Itoa(route.Target.Port))
+}
+
+// IsFurtherLogin reports whether Config.Dial was called with ctx for lanes. It must then not retry.
+func IsFurtherLogin(ctx context.Context) bool {
+	a, ok := ctx.Value(requesterKey{}).(*requester)
+	return ok && a.hello.LaneConn > 0
+}
 
 const (
-	// maxLanes limits the lanes of all streams. Each can hold a window of 2 MiB.
+	// maxLanes limits the lanes and watches of all streams. Each lane can hold a window of 2 MiB.
 	maxLanes = 64
 	// maxLaneConns limits the further connections to one destination.
 	maxLaneConns = 4
@@ -30,15 +55,17 @@ const (
 
 var errNoLane = fault.New(fault.Refused, "mux", "no lane is available")
 
-// openLane serves mux.OpLane. The caller must call release() when it no longer uses the lane.
+// openLane serves mux.OpLane and mux.OpWatch. The caller must call release() when it no longer uses the result.
 func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, release func(), err error) {
-	w, err := a.server.acquireLaneConn(a)
+	w, err := a.server.acquireLaneConn(ctx, a)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	count, remove := w.traffic.addStream(a.hello.CommandID)
+	released := make(chan struct{})
 	release = func() {
+		close(released)
 		remove()
 		w.release()
 		a.server.openLanes.Add(-1)
@@ -53,7 +80,9 @@ func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, re
 
 	// The stream's own connection has verified the machine (R5), and only that machine knows the lane's ticket.
 	var stream net.Conn
-	if err == nil {
+	if err == nil && a.hello.Op == mux.OpWatch {
+		stream = a.server.watchConn(g.conn, released)
+	} else if err == nil {
 		stream, err = g.dialer.Dial(ctx)
 	}
 	if err != nil {
@@ -64,8 +93,21 @@ func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, re
 	return &silenceWatchedStream{Conn: stream, agent: g, client: a, countBytes: count}, release, nil
 }
 
+// watchConn returns a stream that carries nothing, and ends with the connection.
+func (s *Server) watchConn(conn *ssh.Conn, released <-chan struct{}) net.Conn {
+	near, far := net.Pipe()
+	s.wg.Go(func() {
+		defer far.Close()
+		select {
+		case <-conn.Done():
+		case <-released:
+		}
+	})
+	return near
+}
+
 // acquireLaneConn returns the connection for a lane, and counts the lane, if the lane is allowed and would help.
-func (s *Server) acquireLaneConn(a *requester) (*sharedConn, error) {
+func (s *Server) acquireLaneConn(ctx context.Context, a *requester) (*sharedConn, error) {
 	s.mu.Lock()
 	primary := s.conns[primaryKey(a.hello)]
 	s.mu.Unlock()
@@ -80,10 +122,16 @@ func (s *Server) acquireLaneConn(a *requester) (*sharedConn, error) {
 	switch n := a.hello.LaneConn; {
 	case conn == nil, n < 0, n > maxLaneConns:
 		return nil, errNoLane
+	case n == 0 && a.hello.Op == mux.OpWatch:
 	case n == 0 && (conn.UsesSudo() || (route != nil && len(route.Jumps) > 0)): // its channels share the window of an outer one
 		return nil, errNoLane
 	case n > 0 && (conn.WasAttended() || conn.RoundTrip() < minRoundTripForConns || s.pausesFurtherLogins(primary.routeKey)):
 		return nil, errNoLane
+	case n > 0 && !s.isOpenOrDialing(connKey(a.hello)):
+		if route != nil && s.LoginBudget.ReserveFurtherLogin(ctx, budgetHost(route)) != nil { // a relay has no route, and needs no login
+			return nil, errNoLane
+		}
+		a.mayLogInAgain = true
 	}
 
 	if s.openLanes.Add(1) > maxLanes {
@@ -104,11 +152,24 @@ func (s *Server) acquireLaneConn(a *requester) (*sharedConn, error) {
 	return w, nil
 }
 
+func (s *Server) isOpenOrDialing(key string) bool {
+	s.mu.Lock()
+	w := s.conns[key]
+	s.mu.Unlock()
+	if w == nil {
+		return false
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.liveConn() != nil || w.dialing != nil
+}
+
 func (w *sharedConn) isForLanes() bool { return w.primaryKey != "" }
 
 // noteFurtherLogin records the outcome of a login, if it was a further one.
 func (s *Server) noteFurtherLogin(w *sharedConn, conn *ssh.Conn, err error) {
-	if w.isForLanes() && !errors.Is(err, context.Canceled) && (err != nil || conn.WasAttended()) {
+	if w.isForLanes() && !errors.Is(err, context.Canceled) && !errors.Is(err, errNoLane) && (err != nil || conn.WasAttended()) {
 		s.furtherLoginFailedAt.Store(w.primaryKey, time.Now())
 	}
 }

@@ -31,21 +31,39 @@ func distantLogin(t *testing.T) *ssh.Conn {
 // laneServer has one connection, and counts further logins.
 type laneServer struct {
 	*Server
-	logins atomic.Int32
+	logins   atomic.Int32
+	granted  atomic.Int32
+	isPaused atomic.Bool
 }
 
-func newLaneServer(t *testing.T, first *ssh.Conn, route *sshconfig.Chain, further func() (*ssh.Conn, error)) *laneServer {
+// ReserveFurtherLogin grants two logins.
+func (s *laneServer) ReserveFurtherLogin(context.Context, string) error {
+	if s.granted.Add(1) > 2 {
+		return errors.New("no login is left")
+	}
+	return nil
+}
+
+func (s *laneServer) PauseFurtherLogins(context.Context, string) error {
+	s.isPaused.Store(true)
+	return nil
+}
+
+func newLaneServer(t *testing.T, first *ssh.Conn, further func(context.Context) (*ssh.Conn, error)) *laneServer {
 	s := new(laneServer)
-	s.Server = New(Config{Dial: func(context.Context, *sshconfig.Chain, func(string, ...any), io.Writer) (*ssh.Conn, error) {
+	s.Server = New(Config{LoginBudget: s, Dial: func(ctx context.Context, _ *sshconfig.Chain, _ func(string, ...any), _ io.Writer) (*ssh.Conn, error) {
+		if !IsFurtherLogin(ctx) {
+			t.Error("a further login may be retried")
+		}
 		s.logins.Add(1)
-		return further()
+		return further(ctx)
 	}})
 
 	w, err := s.acquireConn(mux.Hello{RouteKey: "box"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.conn, w.connDone, w.sshRoute = first, first.Done(), route
+	w.conn, w.connDone, w.sshRoute = first, first.Done(), &sshconfig.Chain{Target: new(sshconfig.Config)}
 
 	t.Cleanup(func() {
 		for _, w := range s.conns {
@@ -83,18 +101,21 @@ func TestFurtherLoginsSurpriseNobody(t *testing.T) { // R32
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := newLaneServer(t, c.first(t), new(sshconfig.Chain), func() (*ssh.Conn, error) {
+			s := newLaneServer(t, c.first(t), func(context.Context) (*ssh.Conn, error) {
 				if c.further == nil {
 					return nil, errors.New("refused")
 				}
 				return c.further(t), nil
 			})
 
-			for _, connection := range []int{1, 2, 1, maxLaneConns + 1} {
+			for _, connection := range []int{1, 2, 1, 3, 4, maxLaneConns + 1} {
 				s.lane(t, connection)
 			}
 			if got := s.logins.Load(); got != c.wantLogins {
 				t.Errorf("got %d further logins, want %d", got, c.wantLogins)
+			}
+			if got, want := s.isPaused.Load(), c.further == nil; got != want {
+				t.Errorf("other processes pause: %v, want %v", got, want)
 			}
 			if _, err := s.lane(t, 0); err != nil {
 				t.Errorf("a lane on the first connection: %v", err)
@@ -106,7 +127,7 @@ func TestFurtherLoginsSurpriseNobody(t *testing.T) { // R32
 func TestFurtherLoginOutlivesItsStream(t *testing.T) { // R32
 	client, command := net.Pipe()
 	streamEnded := make(chan struct{})
-	s := newLaneServer(t, distantLogin(t), new(sshconfig.Chain), func() (*ssh.Conn, error) {
+	s := newLaneServer(t, distantLogin(t), func(context.Context) (*ssh.Conn, error) {
 		command.Close()
 		<-streamEnded
 		return distantLogin(t), nil
@@ -123,9 +144,55 @@ func TestFurtherLoginOutlivesItsStream(t *testing.T) { // R32
 	}
 }
 
+func TestClosingFinishesFurtherLogin(t *testing.T) { // R32
+	begun, closed := make(chan struct{}), make(chan struct{})
+	further := distantLogin(t)
+	s := newLaneServer(t, distantLogin(t), func(ctx context.Context) (*ssh.Conn, error) {
+		close(begun)
+		<-closed
+		if ctx.Err() != nil {
+			t.Error("the login was abandoned")
+		}
+		return further, nil
+	})
+
+	go func() { // does what Serve does at its end
+		defer close(closed)
+		<-begun
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, w := range s.conns {
+			w.closeWithReason("")
+		}
+	}()
+	if _, err := s.lane(t, 1); err == nil {
+		t.Error("a closed connection got a lane")
+	}
+	<-further.Done()
+}
+
+func TestWatchEndsWithItsConnection(t *testing.T) { // R60
+	further := distantLogin(t)
+	s := newLaneServer(t, distantLogin(t), func(context.Context) (*ssh.Conn, error) { return further, nil })
+
+	client, other := net.Pipe()
+	defer other.Close()
+	h := mux.Hello{Op: mux.OpWatch, RouteKey: "box", LaneConn: 1}
+	watch, release, err := (&requester{server: s.Server, hello: h, conn: client}).openLane(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer release()
+
+	further.Close()
+	if _, err := watch.Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("got %v, want EOF", err)
+	}
+}
+
 func TestMuxLimitsLanes(t *testing.T) {
 	conn := connToAgent(t, "m_1", func(c net.Conn) net.Conn { return c })
-	s := newLaneServer(t, conn, new(sshconfig.Chain), nil)
+	s := newLaneServer(t, conn, nil)
 
 	var release func()
 	for range maxLanes {

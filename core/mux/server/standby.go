@@ -16,7 +16,7 @@ import (
 //
 // The old connection is replaced only if it stays silent until the new one has logged in. A connection is
 // therefore never dropped merely because the command or the network is slow. If the dial fails, the old
-// connection is kept.
+// connection is kept. A further connection for lanes gets only the keepalive.
 
 const (
 	// pingAfter is how long a connection can be silent before the server sends a keepalive. The answer
@@ -63,7 +63,7 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.liveConn() == silent && w.dialing == nil && !s.pausesFurtherLogins(w.primaryKey) {
+	if w.liveConn() == silent && w.dialing == nil && !w.isForLanes() {
 		t := s.startDial(w, a)
 		t.waiters++
 		w.mu.Unlock()

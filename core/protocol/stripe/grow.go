@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"time"
 )
 
@@ -20,7 +21,7 @@ const dialTimeout = time.Minute
 // only lengthen the queue in which keystrokes wait.
 type step struct {
 	from        speed // what a stream with lanes must reach
-	connections []int // of each lane; see Route.Dial
+	connections []int // of each lane (see Route.Dial), or nil for Conn.spread
 }
 
 // speed is in channel windows per round trip.
@@ -32,12 +33,18 @@ type speed struct {
 // nearWindow is the steady speed that every step needs.
 const nearWindow = 0.7
 
-// steps are tried in this order, each once, until the stream has maxLanes.
+// The step at spreadStep is repeated after spreadRetryDelay, because the route may then allow logins again.
+const (
+	spreadStep       = 1
+	spreadRetryDelay = 35 * time.Second
+)
+
+// steps are tried in this order, until the stream has maxLanes or maxSets.
 var steps = []step{
 	{speed{}, []int{0, 0, 0, 0}},
 	// A default TCP send buffer carries about 1.4 windows, in bursts at the link's speed. If the link is not much faster than that,
 	// new connections are slower for many seconds: they leave slow start early, and the slowest lane sets the pace.
-	{speed{burst: 2.1}, []int{1, 2, 3, 4, 1, 2, 3, 4}},
+	{speed{burst: 2.1}, nil},
 	{speed{steady: 2.1}, []int{0, 0, 0, 0, 0, 0, 0, 0}}, // for kernels with larger buffers
 }
 
@@ -47,6 +54,8 @@ type Route struct {
 	RoundTrip time.Duration
 	// Dial opens a lane over the network connection with this number, where 0 is the stream's own.
 	Dial func(ctx context.Context, connection int) (net.Conn, error)
+	// Watch opens that network connection if necessary. A read of the result returns when the connection has ended.
+	Watch func(ctx context.Context, connection int) (net.Conn, error)
 	// Present sends the ticket to Registry.Serve. Its error wraps ErrRefused if the ticket has certainly not arrived there.
 	Present func(ctx context.Context, lane net.Conn, ticket string) (net.Conn, error)
 }
@@ -56,7 +65,10 @@ type grower struct {
 	route          Route
 	wire, progress meter
 	nextStep       int
-	isBusy         bool // a step is in progress, or no further one is wanted
+	attempts       int
+	spreadAt       time.Time // when spreadStep last began
+	hasOwnLanes    bool      // the stream's own connection can carry lanes
+	isBusy         bool      // a step is in progress, or no further one is wanted
 }
 
 // GrowAsNeeded lets the client's end open lanes in the background while windows limit the stream. That ends with Close.
@@ -117,6 +129,9 @@ func (c *Conn) ObserveProgress(bytes int) {
 // growIfFast starts the next step if it is due. The caller holds the mutex.
 func (c *Conn) growIfFast(now speed) {
 	g := c.grower
+	if g.nextStep > spreadStep && time.Since(g.spreadAt) > spreadRetryDelay {
+		g.nextStep = spreadStep
+	}
 	if g.isBusy || g.nextStep == len(steps) || now.steady < nearWindow {
 		return
 	}
@@ -124,19 +139,79 @@ func (c *Conn) growIfFast(now speed) {
 		return
 	}
 
-	attempt := g.nextStep
+	if g.nextStep == spreadStep {
+		g.spreadAt = time.Now()
+	}
+	attempt, connections := g.attempts, steps[g.nextStep].connections
+	g.attempts++
 	g.nextStep++
 	g.isBusy = true
 	go func() { // this goroutine ends after its time limits, or with c.ctx
-		err := c.grow(g.route, attempt, steps[attempt].connections)
+		var err error
+		if connections == nil {
+			err = c.spread(g.route, attempt, g.hasOwnLanes)
+		} else {
+			err = c.grow(g.route, attempt, connections)
+		}
 
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if err == nil {
 			g.wire.toSkip = settlingWindows
+			g.hasOwnLanes = g.hasOwnLanes || connections != nil
 		}
-		g.isBusy = c.isInDoubt || errors.Is(err, ErrRefused) || len(c.sets[len(c.sets)-1]) == maxLanes
+		isFull := len(c.sets) > maxSets || len(c.sets[len(c.sets)-1]) == maxLanes
+		g.isBusy = c.isInDoubt || errors.Is(err, ErrRefused) || isFull
 	}()
+}
+
+// spread adds a set with two lanes on each of up to four connections. From then on, the end of any of them closes the stream (R60).
+// The reader alone would not notice, because it can wait on another lane for an answer to the bytes that were lost.
+func (c *Conn) spread(route Route, attempt int, usesOwn bool) error {
+	watches, open := c.watchConnections(route, usesOwn)
+	err := errors.New("the route offers too few connections")
+	if len(open) > 1 {
+		err = c.grow(route, attempt, slices.Concat(open, open))
+	}
+	if err != nil {
+		closeAll(watches)
+		return err
+	}
+
+	context.AfterFunc(c.ctx, func() { closeAll(watches) })
+	for _, watch := range watches {
+		go func() { // this goroutine ends with the stream
+			watch.Read(make([]byte, 1))
+			c.cancel(errBroken)
+			c.Close()
+		}()
+	}
+	return nil
+}
+
+// watchConnections returns the numbers of the connections that can take lanes, and watches for them and the stream's own.
+func (c *Conn) watchConnections(route Route, usesOwn bool) (watches []net.Conn, open []int) {
+	ctx, cancel := context.WithTimeout(c.ctx, dialTimeout)
+	defer cancel()
+
+	watches = make([]net.Conn, 5)
+	if usesOwn {
+		watches = watches[:4]
+	}
+	watch := func(n int) (err error) {
+		watches[n], err = route.Watch(ctx, n)
+		return err
+	}
+	if watch(0) == nil && watch(1) == nil { // a server that refuses logins must see only one
+		inParallel(len(watches)-2, func() {}, func(i int) error { return watch(i + 2) })
+	}
+
+	for n, watch := range watches {
+		if watch != nil && (n > 0 || usesOwn) {
+			open = append(open, n)
+		}
+	}
+	return slices.DeleteFunc(watches, func(watch net.Conn) bool { return watch == nil }), open
 }
 
 // grow adds one set. After an error, the stream stays as it is.
@@ -145,20 +220,11 @@ func (c *Conn) grow(route Route, attempt int, connections []int) error {
 	defer cancel()
 
 	lanes := make([]net.Conn, len(connections))
-	dial := func(i int) (err error) {
+	err := inParallel(len(lanes), cancel, func(i int) (err error) {
 		lanes[i], err = route.Dial(ctx, connections[i])
 		return err
-	}
-
-	first := 0
-	if connections[0] > 0 { // a server that refuses logins must see only one
-		if err := dial(0); err != nil {
-			return err
-		}
-		first = 1
-	}
-
-	if err := inParallel(len(lanes)-first, cancel, func(i int) error { return dial(first + i) }); err != nil {
+	})
+	if err != nil {
 		closeAll(lanes)
 		return err
 	}

@@ -69,6 +69,11 @@ func (l *reconnectingTarget) DialLane(ctx context.Context, connection int) (net.
 	return l.current.Load().Target.(agentclient.LaneDialer).DialLane(ctx, connection)
 }
 
+// WatchConn implements agentclient.LaneDialer.
+func (l *reconnectingTarget) WatchConn(ctx context.Context, connection int) (net.Conn, error) {
+	return l.current.Load().Target.(agentclient.LaneDialer).WatchConn(ctx, connection)
+}
+
 // SetPerson is called by reach.Agent.SetPerson.
 func (l *reconnectingTarget) SetPerson(p reach.Person) { l.opener.attendingUser.Store(&p) }
 
