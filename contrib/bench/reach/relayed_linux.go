@@ -39,8 +39,12 @@ func streams(ctx context.Context, b *bench) error {
 			return err
 		}
 
+		const forgetLogins = `rm -f "$HOME"/.local/state/fleet/further-logins.json` // as if 30 seconds had passed
+		reconnect := func() error { return errors.Join(f.script(forgetLogins), f.reconnectAt(far)) }
 		return errors.Join(
-			turnsApart(farRounds, func() error { return f.reconnectAt(far) }, f.stream("fleet exec box -- cat large >first")),
+			turnsApart(farRounds, reconnect, f.stream("fleet exec box -- cat large >first")),
+			turns(1, f.stream("fleet exec box -- cat large >second")),         // no login is left, so it has three connections
+			f.script(forgetLogins+"; fleet exec box -- cat large >/dev/null"), // opens the fourth
 			f.timeStreams(farRounds, ""),
 			turns(1, f.stream("fleet exec --one-connection box -- cat large >received"), f.stream("fleet exec --one-connection -i box -- cksum <large")),
 			f.withDepot(func() error { return f.timeStreams(farRounds, "--via-depot") }),
