@@ -37,6 +37,7 @@ func (s *stage) playWithLanes() {
 		s.must("fleet", "mux", "start")
 	}
 
+	s.forgetFurtherLogins()
 	isFirst := s.route.name == routes[0].name
 	for _, end := range forwardEndings {
 		if end.name == "client half-closes" || (isFirst && strings.HasPrefix(end.name, "target ")) {
@@ -47,9 +48,15 @@ func (s *stage) playWithLanes() {
 
 	if isFirst {
 		s.play(scene{name: "forward/lane dies", play: forwardLosesLane}, forwardLine, "the connection ended; the connection ended")
+		s.forgetFurtherLogins()
 		s.play(scene{name: "exec/lane dies", play: execLosesLane}, "fleet exec -i $M -- cat", "everything, exit 0")
 		s.play(scene{name: "file write", play: writesWithLanes}, "fleet file write $M:got", "everything, exit 0")
 	}
+}
+
+// forgetFurtherLogins spares the next scene the wait for the limit on logins, which all routes share.
+func (s *stage) forgetFurtherLogins() {
+	s.sys("rm", "-f", s.dir+"/home/.local/state/fleet/further-logins.json")
 }
 
 // bulk is incompressible data. It ends 2 MiB after stop(), so its last part follows whatever the scene has waited for.
