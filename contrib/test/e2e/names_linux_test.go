@@ -267,7 +267,7 @@ func (w *namesWorld) relinks() {
 
 	mo := w.users[2]
 	mo.must("fleet", "team", "status")
-	if r := mo.run("fleet", "exec", "-n", "db", "--", "whoami"); !strings.Contains(r.err, "fleet team allow db") {
+	if r := mo.run("fleet", "exec", "-n", "db", "--or-depot=false", "--", "whoami"); !strings.Contains(r.err, "fleet team allow db") {
 		w.t.Errorf("after a sync: got %s, want a request to approve the link", r)
 	}
 	mo.must("fleet", "team", "allow", "db", "--yes")

@@ -237,7 +237,7 @@ func (team *teamOfThree) changesReachColleagues() {
 	os.Remove(dana.dir + "/proxy-ran")
 	for _, c := range []*computer{dana, mo} {
 		c.pull()
-		c.fails(255, "fleet team allow", "exec", "www", "--", "true")
+		c.fails(255, "fleet team allow", "exec", "www", "--or-depot=false", "--", "true")
 	}
 	if _, err := os.Stat(dana.dir + "/proxy-ran"); err == nil {
 		team.t.Error("the ProxyCommand has run without a confirmation")
