@@ -292,3 +292,13 @@ func TestFindPrefersMatchingRoot(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedRemovalRecordsNoDownload(t *testing.T) {
+	s := newServer(t)
+	must(t, os.MkdirAll(filepath.Join(s.dir.path(partialFile), "obstacle"), 0o700))
+
+	err := s.dir.fetchOne(t.Context(), s, wire.BackupFile{Version: "new", Bytes: 1}, Options{})
+	if err == nil || s.dir.IsIncomplete() {
+		t.Errorf("got %v and the state %+v, want an error and no download to resume", err, s.dir.readState())
+	}
+}

@@ -2,7 +2,6 @@ package backupcopy
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -165,13 +164,13 @@ func (d Dir) fetchOne(ctx context.Context, server Server, source wire.BackupFile
 		if *s.Latest == source && s.Partial == nil {
 			return nil
 		}
-		return cmp.Or(durable.Remove(d.path(partialFile)), d.writeState(state{Latest: &source, FirstUsable: s.FirstUsable}))
+		return d.discardPartial(state{Latest: &source, FirstUsable: s.FirstUsable})
 	}
 
 	isResumed := s.Partial != nil && s.Partial.Version == source.Version
 	if !isResumed {
 		s.Partial = &source
-		if err := cmp.Or(durable.Remove(d.path(partialFile)), d.writeState(s)); err != nil {
+		if err := d.discardPartial(s); err != nil {
 			return err
 		}
 	}
@@ -182,13 +181,24 @@ func (d Dir) fetchOne(ctx context.Context, server Server, source wire.BackupFile
 		if errors.Is(err, errDamaged) && !isResumed { // otherwise a crash here may have damaged it
 			s.RejectedVersion = source.Version
 		}
-		return cmp.Or(durable.Remove(d.path(partialFile)), d.writeState(s), d.explainRejection(err))
+		if err := d.discardPartial(s); err != nil {
+			return err
+		}
+		return d.explainRejection(err)
 	}
 	if err != nil {
 		return err
 	}
 
 	return d.replaceLatest(source, opts.PredatesRotation, time.Now())
+}
+
+// discardPartial writes the next state only once the file is gone. Otherwise another backup's bytes would be resumed.
+func (d Dir) discardPartial(next state) error {
+	if err := durable.Remove(d.path(partialFile)); err != nil {
+		return err
+	}
+	return d.writeState(next)
 }
 
 func (d Dir) explainRejection(err error) error {
