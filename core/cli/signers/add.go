@@ -23,8 +23,7 @@ import (
 )
 
 type addOptions struct {
-	publicKeysFile string
-	keyFileSet     bool
+	publicKeyFiles []string
 	mayDropLimits  bool
 	keyLimits      keylimitflags.Options
 	orderFallback  agentmaint.Options
@@ -59,7 +58,7 @@ command, including one that grants it full access.
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags: signersFlags(
-			command.String(&opts.publicKeysFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").TrackSet(&opts.keyFileSet),
+			command.Strings(&opts.publicKeyFiles, "key", "public keys in `FILE`, one per line, or - for standard input").KeepSpace(),
 			command.Bool(&opts.mayDropLimits, "yes", "allow removing an existing key's allowlist or expiry date"),
 		).With(opts.keyLimits.Flags()...).With(opts.orderFallback.Flags()...),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
@@ -145,8 +144,10 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (
 // readKeys returns the public keys from the file that --key names. Without --key, it returns
 // the public key with which the user logged in.
 func (opts *addOptions) readKeys(c *factory.Call) ([]wire.Signer, error) {
-	file := opts.publicKeysFile
-	if !opts.keyFileSet {
+	if len(opts.publicKeyFiles) > 1 {
+		return nil, fault.Usagef("cannot use --key more than once").WithHint("put the keys in one file, one per line")
+	}
+	if len(opts.publicKeyFiles) == 0 {
 		p, err := c.Factory.Plane()
 		if err != nil {
 			return nil, err
@@ -158,6 +159,7 @@ func (opts *addOptions) readKeys(c *factory.Call) ([]wire.Signer, error) {
 		return keys, err
 	}
 
+	file := opts.publicKeyFiles[0]
 	var b []byte
 	var err error
 	if file == "-" {
