@@ -163,9 +163,12 @@ func (f *Facts) rotationItem(kind string, behind int) Item {
 
 	leave := remedy.Accept("to finish without "+summarizeNames(it.Machines, len(ids)), appendSafeArgs(ids, "rotate", verb, "--leave")...).
 		PerformedBy(f.Caller.planeOwnerToAsk())
-	if kind != wire.MaterialGate {
+	switch kind {
+	case wire.MaterialTrust:
+		leave.Text += " (they catch up later, unless you run planed ca renew first)"
+	case wire.MaterialURL:
 		leave.Effect = remedy.Removes
-		leave.Destroys = "their ability to reconnect once the plane drops its old URL or root certificate"
+		leave.Destroys = "their ability to reconnect once the old URL no longer reaches the plane"
 	}
 
 	it.Steps = append(it.Steps, leave)
