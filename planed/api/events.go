@@ -16,3 +16,8 @@ func (a *API) listMachineEvents(c *call, req wire.EventsRequest) error {
 	}
 	return c.respondOrFail(a.Store.Events(c.ctx(), req.MachineIDs, req.Since.Time, a.Now()))
 }
+
+// listDeletedMachines handles GET /v1/events/deleted.
+func (a *API) listDeletedMachines(c *call) error {
+	return c.respondOrFail(a.Store.DeletedMachines(c.ctx(), c.r.URL.Query().Get("after")))
+}

@@ -65,3 +65,16 @@ func TestFailedUpdateIsEvent(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestEarliestDeletionsGoBeyondTotalLimits(t *testing.T) {
+	now := time.Now()
+	for _, c := range []struct{ count, bytes int }{{maxDeletedMachines + 1, 1}, {3, maxDeletedBytes / 2}} {
+		var all []StoredDeletion
+		for i := range c.count {
+			all = append(all, StoredDeletion{DeletedAt: now.Add(time.Duration(i) * time.Second), Bytes: c.bytes})
+		}
+		if got := ExpiredDeletions(all, now); len(got) != 1 || !got[0].DeletedAt.Equal(now) {
+			t.Errorf("%+v: got %d expired deletions, want only the earliest", c, len(got))
+		}
+	}
+}

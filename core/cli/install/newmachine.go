@@ -201,7 +201,7 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmi
 	id, err := admit()
 	if err == nil {
 		n.removeOldMachineLabels(ctx, plane)
-		plane.Call.Notef("the old %s is now named %s; to delete it and its history, run: fleet delete %s", n.name, aside, n.replacedID)
+		plane.Call.Notef("the old %s is now named %s; to delete it, run: fleet delete %s", n.name, aside, n.replacedID)
 		n.warnOfKeysLimitedToOld(plane)
 	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.replacedID, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.replacedID, n.name)

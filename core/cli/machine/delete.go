@@ -35,8 +35,7 @@ func deleteCommand() *command.Command {
 		Help: `The machine's credential is revoked immediately, and fleet removes its link from your
 workstation. At its next check-in, the agent learns that the machine was deleted and stops
 checking in. The agent and its files stay on the machine until you run fleet uninstall HOST. The
-machine's history is deleted too; to keep it, first run fleet events MACHINE --since 3650d -o
-csv.
+machine's events stay in fleet events for 400 days.
 
 On a terminal, fleet asks before deleting a machine that is online and has no link, unless you
 pass --yes.
@@ -122,15 +121,6 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 		}
 	}
 
-	hasJoined := func(m lookup.Machine) bool { return rows[m.ID].Admission == nil }
-	switch {
-	case c.WantsJSON():
-	case selection.DryRun:
-		c.Notef("deleting a machine also deletes its history; to save it, use fleet events -o csv")
-	case slices.ContainsFunc(deleted, hasJoined):
-		c.Notef("the history was deleted too, including the events")
-	}
-
 	return cmp.Or(unlinkErr, deleteErr)
 }
 
@@ -151,7 +141,7 @@ func confirmOnlineWithoutLink(ctx context.Context, c *command.Call, machines []l
 
 	c.Notef("online, but with no SSH link on this workstation: %s", phrase.JoinNamesTruncated(names))
 	c.Notef("a deleted machine accepts no orders, so rejoining it may require a site visit")
-	c.Notef("its events are deleted too, but your files and secrets remain on its disk")
+	c.Notef("your files and secrets remain on its disk")
 	if len(machines) == 1 && rows[machines[0].ID].Accepting {
 		c.Notef("to remove its agent too, answer no and run: %s", command.Quote("fleet", "uninstall", machines[0].ID, "--or-order"))
 	}

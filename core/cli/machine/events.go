@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/planeops"
@@ -16,6 +17,7 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/phrase"
 )
@@ -40,8 +42,10 @@ A date means the start of that day in local time, so January is --since 2026-01-
 2026-02-01. The list includes devices that the selected machines replaced.
 
 Without MACHINE or a selector, fleet lists events for all machines. The plane keeps 300 events
-per machine until the machine is deleted. CSV output uses UTC for times and seconds for
-durations.`,
+per machine. CSV output uses UTC for times and seconds for durations.
+
+A deleted machine's events stay for 400 days, under its last name and labels, and end with the
+event deleted. If another machine now has that name, use the ID, a label or a pattern.`,
 		Flags: command.JSONFlags(false).With(fanout.FilterFlags()...).With(fanout.IgnoreMissingFlag()...).With(
 			command.String(&opts.since, "since", "", "only events since `TIME`: 7d, or 2026-01-01 (default: 30 days before the end)"),
 			command.String(&opts.until, "until", "", "only events that began before `TIME`"),
@@ -70,9 +74,18 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return err
 	}
 
+	deleted, err := client.DeletedMachines(ctx)
+	if err != nil {
+		return err
+	}
+	source := sourceOf(client, filter, words)
+	if named, ok := source.(*namedMachines); ok {
+		named.deleted = deleted
+	}
+
 	var ids []string
 	names := map[string]bool{}
-	err = eachListed(ctx, sourceOf(client, filter, words), func(m *wire.Machine) error {
+	err = eachListed(ctx, source, func(m *wire.Machine) error {
 		ids = append(ids, m.ID)
 		names[m.Name] = true
 		return nil
@@ -81,8 +94,15 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return err
 	}
 
-	if err := fanout.CheckListSelector(ctx, c.Call, client, filter, len(ids)); err != nil {
+	selected := selectDeleted(deleted, filter, words, names)
+	if err := fanout.CheckListSelector(ctx, c.Call, client, filter, len(ids)+len(selected)); err != nil {
 		return err
+	}
+
+	for _, m := range selected {
+		if !m.DeletedAt.Before(since) {
+			ids = append(ids, m.ID)
+		}
 	}
 
 	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
@@ -158,6 +178,31 @@ func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []
 	})
 
 	return ids, err
+}
+
+// selectDeleted returns the deleted machines that the arguments or the selector match, and those that a selected machine has
+// replaced. A name in liveNames means only the machine that has it now.
+func selectDeleted(
+	deleted []wire.FormerMachine, filter wire.MachineFilter, words fanout.MachineArgs, liveNames map[string]bool,
+) []wire.FormerMachine {
+	labels, _ := wire.ParseLabelSelector(filter.LabelSelector) // parseListFilter has checked it
+	patterns := nameset.NewSet(words.Patterns)
+	except := nameset.NewSet(strings.Fields(filter.ExceptNames))
+	named := slices.DeleteFunc(slices.Concat(words.NamesOrPrefixes, words.ExactNames), func(word string) bool { return liveNames[word] })
+	testsState := filter != wire.MachineFilter{LabelSelector: filter.LabelSelector, Owner: filter.Owner, Names: filter.Names, ExceptNames: filter.ExceptNames}
+
+	matches := func(m wire.FormerMachine) bool {
+		switch {
+		case liveNames[m.Labels[naming.ReplacedByLabel]] && m.Labels[naming.ReplacedByLabel] != "":
+			return true
+		case !words.OnlyPatterns():
+			return patterns.Has(m.Name, m.ID) || slices.ContainsFunc(named, func(word string) bool { return naming.AbbreviatesMachine(word, m.Name, m.ID) })
+		case testsState, filter.Owner != "" && filter.Owner != m.Owner:
+			return false
+		}
+		return labels.Match(m.Labels) && (len(words.Patterns) == 0 || patterns.Has(m.Name, m.ID))
+	}
+	return slices.DeleteFunc(slices.Clone(deleted), func(m wire.FormerMachine) bool { return except.Has(m.Name, m.ID) || !matches(m) })
 }
 
 // warnOfMissingEvents keeps a person from taking a gap in the record for a time without outages.

@@ -2,8 +2,10 @@ package planeclient
 
 import (
 	"context"
+	"net/url"
 	"time"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -44,4 +46,23 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 
 	all.SortByTime()
 	return all, nil
+}
+
+// DeletedMachines returns the deleted machines that have events. An older plane has none.
+func (c *Client) DeletedMachines(ctx context.Context) (all []wire.FormerMachine, err error) {
+	const maxPages = 100 // far more than a plane keeps
+	after := ""
+	for range maxPages {
+		page, err := request[wire.DeletedMachines](ctx, c, "GET", wire.PathDeletedMachines+"?after="+url.QueryEscape(after), nil)
+		if fault.CodeOf(err) == wire.CodeNotFound {
+			return nil, nil
+		}
+
+		all = append(all, page.Machines...)
+		if err != nil || !page.HasMore || len(page.Machines) == 0 {
+			return all, err
+		}
+		after = all[len(all)-1].ID
+	}
+	return nil, c.incompleteResponseError()
 }

@@ -21,7 +21,27 @@ const (
 	EventAgent     = "agent"   // the version of the agent has changed
 	// EventUpdateFailed means that a version of a release or of the agent has failed on the machine.
 	EventUpdateFailed = "update_failed"
+	EventDeleted      = "deleted" // the last event of a machine
 )
+
+// PathDeletedMachines lists the deleted machines that have events (GET, answered with DeletedMachines). The parameter "after"
+// is the last ID of the previous page.
+const PathDeletedMachines = PathEvents + "/deleted"
+
+// DeletedMachines is a page of machines, sorted by ID.
+type DeletedMachines struct {
+	Machines []FormerMachine `json:"machines"`
+	HasMore  bool            `json:"more"`
+}
+
+// FormerMachine describes a machine at the time of its deletion.
+type FormerMachine struct {
+	ID        string            `json:"id"`
+	Name      string            `json:"name"`
+	Owner     string            `json:"owner"`
+	Labels    map[string]string `json:"labels,omitempty"`
+	DeletedAt Time              `json:"deleted_at"`
+}
 
 // EventsRequest selects the events that have not ended before Since.
 type EventsRequest struct {
@@ -45,7 +65,7 @@ type Events struct {
 type Event struct {
 	At      Time   `json:"at"`
 	Machine string `json:"machine"` // an ID; empty for EventPlaneDown
-	Name    string `json:"name"`    // the machine's present name
+	Name    string `json:"name"`    // the machine's present or last name
 	Kind    string `json:"kind"`
 	Detail  string `json:"detail"`
 	EndedAt *Time  `json:"ended_at"` // null for a change, and while a period lasts

@@ -114,6 +114,8 @@ func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (
 			for _, id := range group {
 				if r := rows[id]; r != nil {
 					appendMachineEvents(&doc, r, historyOf(t, id), since, now)
+				} else if d, ok, _ := getRecord[history.Deleted](t, Histories, deletedHistoryPrefix+id); ok {
+					appendEvents(&doc, wire.MachineSortKey{Name: d.Machine.Name, ID: id}, d.Log, since, now)
 				}
 				doc.MachinesCovered++
 				if len(doc.Events) >= eventsSoftLimit {
@@ -132,8 +134,12 @@ func appendMachineEvents(doc *wire.Events, r *machine.Row, log history.Log, sinc
 	present := history.SnapshotOf(r)
 	log.DropContradictedPeriods(present)
 	log.OpenMissingPeriods(present, r.LastCheckIn)
-	doc.Events = append(doc.Events, log.Events(wire.MachineSortKey{Name: r.Name, ID: r.ID}, since, now)...)
+	appendEvents(doc, wire.MachineSortKey{Name: r.Name, ID: r.ID}, log, since, now)
+}
+
+func appendEvents(doc *wire.Events, of wire.MachineSortKey, log history.Log, since, now time.Time) {
+	doc.Events = append(doc.Events, log.Events(of, since, now)...)
 	if log.DroppedThrough > max(0, since.Unix()) {
-		doc.DroppedUntil[r.ID] = wire.Time{Time: time.Unix(log.DroppedThrough, 0)}
+		doc.DroppedUntil[of.ID] = wire.Time{Time: time.Unix(log.DroppedThrough, 0)}
 	}
 }

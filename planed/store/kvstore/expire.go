@@ -15,8 +15,8 @@ import (
 // TombstoneTTL is how long a tombstone is kept after its credential was last presented.
 const TombstoneTTL = 400 * 24 * time.Hour
 
-// DeleteExpired removes expired sessions, invitations, tokens, approvals, records of wrong enrollment codes, logs and
-// orders. It ignores errors, because a store calls it again every hour.
+// DeleteExpired removes expired sessions, invitations, tokens, approvals, records of wrong enrollment codes, logs,
+// histories and orders. It ignores errors, because a store calls it again every hour.
 func (s *Core) DeleteExpired(ctx context.Context, now time.Time) {
 	s.update(ctx, func(t *tx) error {
 		return errors.Join(
@@ -30,6 +30,7 @@ func (s *Core) DeleteExpired(ctx context.Context, now time.Time) {
 			deleteWhere(t, Invitations, func(r invitationRecord) bool { return !now.Before(r.ExpiresAt) }))
 	})
 	s.removeInGroups(ctx, func(t *tx) (int, error) { return t.pruneExpiredLogs(now) })
+	s.pruneDeletedHistories(ctx, now)
 	s.expireAndPruneOrders(ctx, now)
 }
 

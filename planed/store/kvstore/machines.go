@@ -317,6 +317,11 @@ func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChang
 		versions := r.Reported.Releases
 		wasReplaced := hasReplacedByLabel(r)
 
+		var closed history.Deleted
+		if ch.Delete { // a tombstone has no labels or report
+			closed = historyOf(t, id).Close(r, ch.At)
+		}
+
 		events, err := ch.Apply(r)
 		if err != nil {
 			return err
@@ -342,7 +347,7 @@ func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChang
 		if ch.Delete {
 			t.Delete(Installations, []byte(installation.Hex()))
 			t.dropLog(id)
-			t.Delete(Histories, []byte(id))
+			t.putClosedHistory(closed)
 			t.updateVersionHealthIndex(id, versions, nil)
 			t.CountMachineDeletion()
 		}

@@ -55,7 +55,7 @@ const (
 	KeyLimits Table = "key_limit" // fingerprint → keyLimitRecord
 
 	// A planed without events neither reads nor changes this.
-	Histories Table = "history" // machine ID, or planeHistoryKey → history.Log
+	Histories Table = "history" // machine ID, or planeHistoryKey → history.Log; deletedHistoryPrefix and machine ID → history.Deleted
 
 	// A planed without wire.FeatureBases neither reads nor changes this.
 	VersionHealth Table = "version_health" // see versionHealthPrefix, and machine ID → machine ID

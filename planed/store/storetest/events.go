@@ -57,6 +57,18 @@ func recordedEvents(t *testing.T, f Fixture) {
 		t.Fatal(err)
 	}
 	if open, err := s.OpenAbsences(ctx); err != nil || len(open) > 0 {
-		t.Fatal("a deleted machine keeps its history:", open, err)
+		t.Fatal("a deleted machine is still absent:", open, err)
 	}
+
+	s.(expirer).DeleteExpired(ctx, hour(4).Add(history.DeletedRetention))
+	expect(Base, "unhealthy 1h00m", "absent 4h00m", "plane_down 2h00m", "deleted ")
+	if page, err := s.DeletedMachines(ctx, ""); err != nil || len(page.Machines) != 1 || page.Machines[0].ID != b.ID {
+		t.Fatalf("got %+v (%v), want the deleted machine", page, err)
+	}
+	if page, err := s.DeletedMachines(ctx, b.ID); err != nil || len(page.Machines) > 0 {
+		t.Fatalf("got %+v (%v), want an empty page", page, err)
+	}
+
+	s.(expirer).DeleteExpired(ctx, hour(5).Add(history.DeletedRetention))
+	expect(Base, "plane_down 2h00m")
 }
