@@ -62,6 +62,7 @@ type Store interface {
 	attention.OrderStore
 	Batch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (wire.Batch, error)
 	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
+	Persons(ctx context.Context, now time.Time) ([]store.PersonInfo, []store.PendingInvitation, error)
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
 }
 

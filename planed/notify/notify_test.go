@@ -24,9 +24,10 @@ import (
 
 // plane is a store in memory, and the recipient of the notifications. The ID of a machine is its name.
 type plane struct {
-	t    *testing.T
-	file string
-	stop func()
+	entries []wire.AuditEntry // if set, it replaces the entries of the orders
+	t       *testing.T
+	file    string
+	stop    func()
 
 	mu         sync.Mutex
 	problems   map[string]problem
@@ -183,6 +184,10 @@ func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ e
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	if p.entries != nil {
+		return wire.Audit{Head: wire.AuditHead{Seq: uint64(len(p.entries))}, Entries: p.entries[f.AfterSeq:]}, nil
+	}
+
 	a.Head.Seq = uint64(len(p.orders))
 	for i, o := range p.orders[f.AfterSeq:] {
 		a.Entries = append(a.Entries, wire.AuditEntry{
@@ -197,7 +202,7 @@ func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ e
 }
 
 func (p *plane) AuditHead(context.Context) (wire.AuditHead, error) {
-	return wire.AuditHead{Seq: uint64(len(p.orders))}, nil
+	return wire.AuditHead{Seq: uint64(len(p.orders) + len(p.entries))}, nil
 }
 
 func TestOneCheckInOfMachineWithOwnIntervalIsNoReturn(t *testing.T) { // R9

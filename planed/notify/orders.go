@@ -20,7 +20,7 @@ type endedOrder struct {
 }
 
 const (
-	// maxOrderBacklog limits the backlog of unreported orders. At this size, collectEndedOrders stops reading the audit
+	// maxOrderBacklog limits the backlog of unreported orders. At this size, readAuditLog stops reading the audit
 	// log until there is room again.
 	maxOrderBacklog = 10000
 	auditPageSize   = 200
@@ -28,8 +28,8 @@ const (
 	dismissGraceRounds = 2
 )
 
-// collectEndedOrders scans new audit entries for orders that have ended.
-func (n *Notifier) collectEndedOrders(ctx context.Context) error {
+// readAuditLog scans new audit entries for orders that have ended, and for new owners.
+func (n *Notifier) readAuditLog(ctx context.Context) error {
 	for len(n.state.UnreportedOrders) < maxOrderBacklog {
 		log, err := n.Store.Audit(ctx, store.AuditFilter{AfterSeq: n.state.LastAuditSeq, Limit: auditPageSize})
 		if err != nil {
@@ -42,6 +42,14 @@ func (n *Notifier) collectEndedOrders(ctx context.Context) error {
 		}
 
 		for _, e := range log.Entries {
+			if isNewOwner(e) {
+				if len(n.state.Outbox) >= maxOutbox {
+					return nil // the next round continues here
+				}
+				if err := n.queueNewOwner(ctx, e); err != nil {
+					return err
+				}
+			}
 			if e.Action == "order.end" {
 				n.state.UnreportedOrders = append(n.state.UnreportedOrders,
 					endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
@@ -54,7 +62,7 @@ func (n *Notifier) collectEndedOrders(ctx context.Context) error {
 }
 
 func (n *Notifier) reportFailedOrders(ctx context.Context) error {
-	if err := n.collectEndedOrders(ctx); err != nil {
+	if err := n.readAuditLog(ctx); err != nil {
 		return err
 	}
 

@@ -27,6 +27,7 @@ const (
 	NotifyManyStuck     = "machines.stuck"
 
 	NotifyExpiring = "plane.expiring"
+	NotifyNewOwner = "plane.new_owner"
 	NotifyProblem  = "plane.problem"
 	NotifyResolved = "plane.resolved"
 	NotifyTest     = "plane.test"
