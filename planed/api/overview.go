@@ -17,7 +17,7 @@ func (a *API) getOverview(c *call) error {
 
 func (a *API) wholeOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
 	return a.buildOverview(ctx, by, a.addMachineOverview, a.addFailedAndPausedBatches,
-		a.addRotationOverview, a.addExpiringCertsAndTokens, a.addMachineSessionCounts)
+		a.addRotationOverview, a.addExpiringCertsAndTokens, a.addMachineSessionCounts, a.addUncopiedBackup)
 }
 
 // ServerAndKeysOverview returns the part of the overview that is about the server itself, and about keys.

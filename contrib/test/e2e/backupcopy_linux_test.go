@@ -79,8 +79,22 @@ systemctl start planed-backup.service`)
 		t.Errorf("got %q, want a current copy", got)
 	}
 
+	dana.shows("backup.download", "audit")
+	dana.shows("backup.opt_out", "audit")
+
 	// Nobody asks for the copy that the restore needs.
 	w.sys("rm", config)
+
+	// The copies continue without the keys, until the user deletes their directory. fleet backup starts them again.
+	w.sys("mv", keysDirs[0], w.dir+"/vault")
+	dana.shows("/fleet-backups/", "backup")
+	w.sys("rm", "-r", w.dir+"/dana/fleet-backups")
+	dana.must("fleet", "overview")
+	if r := dana.run("fleet", "backup"); !strings.Contains(r.err, "delete the directory") {
+		t.Errorf("got %s, want the start of the copies", r)
+	}
+	w.sys("mv", w.dir+"/vault", keysDirs[0])
+
 	dana.must("fleet", "token", "add", "monitor", "--scope", "read", "--expires", "1d", "--out", w.dir+"/monitor.token")
 	dana.fails(9, "", "backup", "--token-file", w.dir+"/monitor.token")
 	dana.must("fleet", "token", "rm", "monitor")

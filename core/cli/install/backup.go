@@ -19,14 +19,18 @@ func backupCommand() *command.Command {
 	return &command.Command{
 		Name:    "backup",
 		Summary: "copy the server's latest backup to this workstation now",
-		Help: `The workstation that ran fleet setup keeps the server's nightly backup as latest.backup, beside
-the keys in ~/fleet-keys. fleet updates it in the background when you use other commands, and
-also keeps a copy that is at least a week old.
+		Help: `Any owner's workstation can keep the server's nightly backup, which is encrypted. If it has the
+server's keys in ~/fleet-keys, fleet puts latest.backup beside them without being asked. Otherwise
+this command starts the copies, in a directory in ~/fleet-backups; delete that to stop them. fleet
+updates the copy in the background when you use other commands, and also keeps one that is at
+least a week old.
 
 Run this command from cron if you use fleet rarely. It renews an expired login with your SSH key,
 resumes an interrupted download, and prints the copy's path. You must be an owner of the plane.
 
-To turn the automatic copy off, set no_backup_copy = true in ~/.config/fleet/config.toml.
+If you keep your own copies, set no_backup_copy = true in ~/.config/fleet/config.toml. That turns
+the automatic copy off, and stops the warning that all owners get after a week without a download.
+
 To make a new backup first, run sudo planed backup --server on the server. For the team's key,
 see fleet help team backup.`,
 		Flags:      command.JSONFlags(false).With(command.Bool(&inBackground, autobackup.BackgroundFlag, "").Hidden()),
@@ -47,8 +51,9 @@ func runBackup(ctx context.Context, c *factory.Call) error {
 	}
 	keeper := autobackup.Find(c, plane)
 	if keeper == nil {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "this workstation has no directory with the keys of %s", plane.URL()).
-			WithHint("run this command on the workstation that ran fleet setup, or copy /var/backups/fleet-server/latest.backup from the server with scp")
+		if keeper, err = autobackup.Start(ctx, c, plane, client); err != nil {
+			return err
+		}
 	}
 
 	latest, err := keeper.Fetch(ctx, client, false)
@@ -93,8 +98,5 @@ func runBackupInBackground(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	if keeper := autobackup.Find(c, plane); keeper != nil {
-		_, err = keeper.Fetch(ctx, client.WithToken(token), true)
-	}
-	return err
+	return autobackup.CopyInBackground(ctx, c, plane, client.WithToken(token))
 }

@@ -36,7 +36,7 @@ Point the server's name at a new host. On an administrator's workstation, run:
   fleet setup USER@HOST --restore FILE   with the latest backup
   fleet admit --again                    for machines newer than the backup
 
-The workstation that ran fleet setup has latest.backup beside the keys in ~/fleet-keys. If the
+Owners' workstations have latest.backup in ~/fleet-keys or ~/fleet-backups. If the
 server was broken into or damaged, choose one of the earlier backups there.
 
 The guide docs/guides/backup.md has the details, and the steps to take if those keys are stolen.

@@ -287,7 +287,7 @@ func TestFindPrefersMatchingRoot(t *testing.T) {
 		{"another plane", "other", []string{"https://b.example"}, ""},
 		{"a directory that was removed", "gone", nil, ""},
 	} {
-		if got := Find(stateDir, c.urls, func(pin string) bool { return pin == c.pin }); got != Dir(c.want) {
+		if got, _ := Find(stateDir, c.urls, func(pin string) bool { return pin == c.pin }); got != Dir(c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -300,5 +300,28 @@ func TestFailedRemovalRecordsNoDownload(t *testing.T) {
 	err := s.dir.fetchOne(t.Context(), s, wire.BackupFile{Version: "new", Bytes: 1}, Options{})
 	if err == nil || s.dir.IsIncomplete() {
 		t.Errorf("got %v and the state %+v, want an error and no download to resume", err, s.dir.readState())
+	}
+}
+
+func TestFindBroughtKeys(t *testing.T) { // R61
+	home, stateDir := t.TempDir(), t.TempDir()
+	dirOf := func(name string) string { return filepath.Join(home, "fleet-keys", name) }
+	for name, pin := range map[string]string{"renamed": "sha256:1", "a.example-22222222": "sha256:2", "b.example-33333333": "sha256:3"} {
+		key, err := recoverykey.New(pin)
+		must(t, errors.Join(err, os.MkdirAll(dirOf(name), 0o700)))
+		must(t, os.WriteFile(filepath.Join(dirOf(name), "fleet-recovery.key"), []byte(key.FileContent().Reveal()), 0o600))
+	}
+	other := planehost.SetupRecord{ID: "b", PlaneURL: "https://b.example:8443", KeysDir: dirOf("b.example-33333333"), FirstLoginDone: true}
+	must(t, other.Save(stateDir))
+
+	for _, c := range []struct{ name, url, pin, want string }{
+		{"the same root", "https://a.example", "sha256:1", dirOf("renamed")},
+		{"a new root", "https://a.example", "sha256:9", dirOf("a.example-22222222")},
+		{"another plane on the host", "https://b.example", "sha256:9", ""},
+		{"another plane", "https://c.example", "sha256:9", ""},
+	} {
+		if got := FindBroughtKeys(home, stateDir, []string{c.url}, func(pin string) bool { return pin == c.pin }); got != Dir(c.want) {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
 	}
 }

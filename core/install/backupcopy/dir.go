@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"fleet.example/fleet/core/install/planehost"
@@ -28,32 +27,8 @@ const (
 	Week = 7 * 24 * time.Hour
 )
 
-// Dir is the directory of a server's keys.
+// Dir is the directory of one server's copies.
 type Dir string
-
-// Find returns the directory in which this workstation's setup of a plane has put its keys, or "". urls has the plane's current
-// and former URLs. A matching pin comes first, because an earlier plane can have had the same URL. What a server says about
-// its backups does not count, or one server could claim another's directory.
-func Find(stateDir string, urls []string, isItsPin func(string) bool) Dir {
-	var byURL Dir
-	for _, setup := range planehost.FinishedSetups(stateDir) {
-		d := Dir(setup.KeysDir)
-		if info, err := os.Stat(setup.KeysDir); err != nil || !info.IsDir() {
-			continue
-		}
-
-		switch {
-		case isItsPin(setup.CAPin):
-			return d
-		case slices.Contains(urls, setup.PlaneURL):
-			newest, _ := d.Newest()
-			if previous, _ := byURL.Newest(); byURL == "" || newest.TakenAt.After(previous.TakenAt) {
-				byURL = d
-			}
-		}
-	}
-	return byURL
-}
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
 

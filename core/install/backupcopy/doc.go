@@ -1,4 +1,5 @@
-// Package backupcopy keeps copies of the server's backup in the directory of its keys, so that they outlive the server.
+// Package backupcopy keeps copies of the server's backup on an owner's workstation, so that they outlive the server. They go
+// beside the server's keys, or else into ~/fleet-backups.
 //
 // # Files
 //

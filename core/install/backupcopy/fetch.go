@@ -118,6 +118,12 @@ func (d Dir) lock(ctx context.Context, opts Options) (*os.File, error) {
 	return lock, nil
 }
 
+// CheckAvailable returns the error of Fetch if the server has no backup, or refuses this user.
+func CheckAvailable(ctx context.Context, server Server, opts Options) error {
+	_, err := awaitLatest(ctx, server, opts)
+	return err
+}
+
 // awaitLatest describes the server's latest backup. If that predates a rotation, it first waits for the next one.
 func awaitLatest(ctx context.Context, server Server, opts Options) (wire.BackupFile, error) {
 	delays := backoff.Delays{First: 200 * time.Millisecond, Limit: 5 * time.Second}

@@ -40,7 +40,7 @@ type Facts struct {
 	CanRelay                 bool // a built-in depot reaches the machines without a link
 	HasDepot                 bool
 	DepotUsage               *depot.Usage
-	BackupCopy               *BackupCopy // nil unless this workstation has the server's keys
+	BackupCopy               *BackupCopy // nil unless this workstation keeps copies
 	Team                     *Team       // nil without a team
 	TeamMissingLocally       bool        // the machines follow a team that this workstation does not have
 	Releases                 []planner.Summary

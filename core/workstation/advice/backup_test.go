@@ -22,6 +22,8 @@ func TestOverviewReportsOutdatedBackupCopy(t *testing.T) { // R61
 		want   string
 	}{
 		{"another workstation", nil, nightly, ""},
+		{"nobody copies", nil, &wire.BackupState{At: nightly.At, Uncopied: true}, "no owner"},
+		{"copied just now", &BackupCopy{Path: "f", TakenAt: now, HasServersLatest: true}, &wire.BackupState{At: nightly.At, Uncopied: true}, ""},
 		{"a week old", &BackupCopy{IsAutomatic: true, Path: "f", TakenAt: weekAgo}, nightly, ""},
 		{"older", &BackupCopy{IsAutomatic: true, Path: "f", TakenAt: older}, nightly, "newest backup"},
 		{"older, and turned off", &BackupCopy{Path: "f", TakenAt: older}, nightly, ""},

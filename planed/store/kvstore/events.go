@@ -77,6 +77,7 @@ func (s *Core) RecordPresence(ctx context.Context, seen []history.PresenceObserv
 func (s *Core) RecordPlaneStart(ctx context.Context, outage machine.Epoch, now time.Time) error {
 	return s.update(ctx, func(t *tx) error {
 		t.changeHistory(planeHistoryKey, func(log *history.Log) { log.RecordStartAndOutage(outage, now) })
+		t.startWatchingBackupCopies(now)
 		return nil
 	})
 }

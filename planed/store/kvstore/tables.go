@@ -64,7 +64,7 @@ const (
 	RetiredNames Table = "retired_name" // name → ID of the last machine that lost it, by a rename or a deletion
 
 	// A planed that does not notice rollbacks neither reads nor changes this.
-	PlaneFacts Table = "plane_fact" // timelineKey → store.Timeline
+	PlaneFacts Table = "plane_fact" // timelineKey → store.Timeline; backupCopiesKey → backupCopiesRecord
 )
 
 // Tables lists the tables above.

@@ -58,6 +58,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"ParallelRequestsToRotateBecomeOne", askedAtOnce},
 		{"OnlyMatchingEchoClearsRequest", requests},
 		{"EventsAreRecordedOnceAndSurviveCrash", recordedEvents},
+		{"UncopiedBackupIsNoticed", backupCopies},
 		{"KeyIsListedInItsLastTwoWeeks", expiringKeys},
 		{"UploadClearsOnlyItsRequest", uploads},
 		{"UploadsHaveTheirOwnLimit", uploadLimit},

@@ -8,11 +8,16 @@ package autobackup
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install/backupcopy"
 	"fleet.example/fleet/core/invocation/factory"
@@ -46,18 +51,65 @@ type Keeper struct {
 	urls  []string
 }
 
-// Find returns nil unless this workstation has the plane's keys.
+// Find returns nil unless this workstation has the plane's keys, or has started to copy without them. If the keys have moved away,
+// it starts that, so that the copies continue.
 func Find(c *factory.Call, p *localstate.Plane) *Keeper {
 	stateDir, err := c.Factory.Dirs.State()
 	if err != nil {
 		return nil
 	}
-	urls, _ := p.URLs() // it always has the current one
-	dir := backupcopy.Find(stateDir, urls.Known, p.RootsMatchPin)
-	if dir == "" {
+
+	k := newKeeper(c, p)
+	var keysMoved bool
+	k.Dir, keysMoved = backupcopy.Find(stateDir, k.urls, p.RootsMatchPin)
+	if home := c.Getenv("HOME"); k.Dir == "" && filepath.IsAbs(home) {
+		k.Dir = backupcopy.FindBroughtKeys(home, stateDir, k.urls, p.RootsMatchPin)
+	}
+	if k.Dir != "" {
+		return k
+	}
+
+	k.Dir = backupcopy.Dir(p.BackupCopy().Dir)
+	if k.Dir == "" && keysMoved && k.mayCopy() {
+		k.createDir(context.Background()) // after a failure, the plane reports that nobody copies
+	}
+	if !k.Dir.Exists() {
 		return nil
 	}
-	return &Keeper{Dir: dir, call: c, plane: p, urls: urls.Known}
+	return k
+}
+
+func newKeeper(c *factory.Call, p *localstate.Plane) *Keeper {
+	urls, _ := p.URLs() // it always has the current one
+	return &Keeper{call: c, plane: p, urls: urls.Known}
+}
+
+// Start makes a workstation without the plane's keys keep copies. It changes nothing if the server sends this user none.
+func Start(ctx context.Context, c *factory.Call, p *localstate.Plane, server backupcopy.Server) (*Keeper, error) {
+	if err := backupcopy.CheckAvailable(ctx, server, backupcopy.Options{Notef: c.Notef}); err != nil {
+		return nil, err
+	}
+	k := newKeeper(c, p)
+	if err := k.createDir(ctx); err != nil {
+		return nil, fmt.Errorf("cannot create a directory for the backups: %w", err)
+	}
+
+	if k.mayCopy() {
+		c.Notef("fleet: from now on, fleet copies the server's backups to %s; to stop that, delete the directory", k.Dir)
+	}
+	return k, nil
+}
+
+func (k *Keeper) createDir(ctx context.Context) error {
+	home := k.call.Getenv("HOME")
+	if !filepath.IsAbs(home) {
+		return errors.New("HOME is not an absolute path")
+	}
+	k.Dir = backupcopy.DirWithoutKeys(home, k.plane.URL(), k.plane.RootsPEM())
+	if err := os.MkdirAll(string(k.Dir), 0o700); err != nil {
+		return err
+	}
+	return k.plane.UpdateBackupCopy(ctx, func(b *localstate.BackupCopy) { b.Dir = string(k.Dir) })
 }
 
 func (k *Keeper) isOff() bool {
@@ -66,12 +118,10 @@ func (k *Keeper) isOff() bool {
 }
 
 // mayCopy leaves out tokens and jobs, which the server would refuse.
-func (k *Keeper) mayCopy() bool {
-	if k == nil {
-		return false
-	}
-	who := k.call.Factory.Identity
-	return !who.HasAutomationToken() && who.JobInvitation == nil && !k.isOff()
+func (k *Keeper) mayCopy() bool { return k != nil && isUser(k.call) && !k.isOff() }
+
+func isUser(c *factory.Call) bool {
+	return !c.Factory.Identity.HasAutomationToken() && c.Factory.Identity.JobInvitation == nil
 }
 
 // PredatesRotation reports whether a copy has a URL or root that the machines have left.
@@ -117,6 +167,17 @@ func (k *Keeper) copyBriefly(ctx context.Context) (continues bool) {
 	case <-time.After(foregroundTimeout):
 	}
 	return true
+}
+
+// CopyInBackground is the work of the process that this package starts.
+func CopyInBackground(ctx context.Context, c *factory.Call, p *localstate.Plane, client *planeclient.Client) error {
+	ReportOptOut(ctx, c, p, client, nil)
+	k := Find(c, p)
+	if !k.mayCopy() {
+		return nil
+	}
+	_, err := k.Fetch(ctx, client, true)
+	return err
 }
 
 // CopyIfNew copies the backup that the overview describes, unless this workstation has it.
@@ -173,6 +234,7 @@ func CopyIfDue(c *factory.Call) {
 	if p == nil {
 		return
 	}
+	reportOptOutIfDue(c, p)
 	k := Find(c, p)
 	if !k.mayCopy() {
 		return
