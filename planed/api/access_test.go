@@ -30,7 +30,7 @@ func limitedSession(t *testing.T, w *world, person, limits string) (string, erro
 
 func TestLimitedPersonOnlyReadsStatesAndOrders(t *testing.T) { // R8
 	reads := regexp.MustCompile(
-		`^GET /v1/(whoami|names|labels|overview|releases|machines(/{id})?|(orders|batches).*)$|(resolve|events|support|batch-lookup|logout|links)$`)
+		`^GET /v1/(whoami|names|labels|overview|releases|machines(/{id})?|(orders|batches).*)$|(resolve|events|events/deleted|support|batch-lookup|logout|links)$`)
 	orders := regexp.MustCompile(`^POST /v1/(orders|batches)`)
 	parameter := regexp.MustCompile(`{\w+}`)
 

@@ -89,6 +89,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		"POST /v1/logout":                          "it ends a right",
 		"POST /v1/deletions":                       "it gives no right",
 		"POST /v1/resolve":                         "it only reads",
+		"POST /v1/backup/opt-out":                  "it only silences a warning",
 		"POST /v1/events":                          "it only reads",
 		"DELETE /v1/restore":                       "only a key that has come with the invitation of the restore has a session",
 		"DELETE /v1/machines/{id}":                 "it gives no right",
