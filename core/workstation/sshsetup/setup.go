@@ -74,7 +74,8 @@ Host %s "!*'*"
     UserKnownHostsFile "%s"
     StrictHostKeyChecking yes
     Ciphers aes128-gcm@openssh.com
-`, header(plane), hosts, strings.ReplaceAll(printable.ShellCommand(proxy...), "%", "%%"), AnyAccount, sshconfig.OwnProxyKeyAlias, filepath.Join(s.dir, "known_hosts"))
+`, header(plane), hosts, strings.ReplaceAll(printable.ShellCommand(proxy...), "%", "%%"),
+		AnyAccount, sshconfig.OwnProxyKeyAlias, filepath.Join(s.dir, "known_hosts"))
 	return settings, durable.WriteFile(s.Path(), []byte(settings), 0o600)
 }
 
