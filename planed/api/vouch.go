@@ -17,6 +17,7 @@ import (
 func (a *API) verifyRightsChange(c *call) (machine.Requester, error) {
 	by := c.requester()
 	by.RightsProof.NeedsTouch = a.RequireTouch
+	by.RightsProof.LoginFingerprint = c.principal.LoginKeyFingerprint
 	h := c.r.Header[wire.HeaderSignature]
 	if len(h) == 0 {
 		return by, nil

@@ -70,6 +70,7 @@ func (e *KeyTooNewError) Error() string {
 // Proof describes how a request was signed. The zero value stands for an unsigned request.
 type Proof struct {
 	SignerFingerprint string // fingerprint of the key that signed the request, or ""
+	LoginFingerprint  string // for the audit log: the key that opened the session
 	Touched           bool   // the request was signed with a security key, which was touched
 	NeedsTouch        bool   // the plane requires the person to touch a security key
 }

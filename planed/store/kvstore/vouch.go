@@ -81,16 +81,18 @@ func (t *tx) checkKeyMayVouch(session secret.Digest, p rightschange.Proof, now t
 	return s.CheckAuthorizes(p.NeedsTouch, now)
 }
 
-// appendAuditWithSigner appends the events of a change that a key vouched for. If the request was signed, each event
-// records the signing key.
+// appendAuditWithSigner appends the events of a change that a key vouched for. Each event records that key, so that a
+// thief's changes can be told from those of the account's user.
 func (t *tx) appendAuditWithSigner(p rightschange.Proof, events ...audit.Event) error {
+	field, key := "signed_by", p.SignerFingerprint
+	if key == "" {
+		field, key = "login_key", p.LoginFingerprint
+	}
+
 	for i := range events {
-		if p.SignerFingerprint != "" {
-			detail := maps.Clone(events[i].Detail)
-			if detail == nil {
-				detail = map[string]string{}
-			}
-			detail["signed_by"] = p.SignerFingerprint
+		if key != "" {
+			detail := map[string]string{field: key}
+			maps.Copy(detail, events[i].Detail)
 			events[i].Detail = detail
 		}
 	}
