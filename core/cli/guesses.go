@@ -34,6 +34,7 @@ var guessedCommandHints = map[string]remedy.Step{
 	"rsync":            remedy.Inspect("to use rsync through fleet, see", "help", "ssh-setup"),
 	"cancel":           remedy.Fix("to cancel the waiting orders of a rollout", "order", "cancel", "ID").WithPlaceholder(),
 	"inventory":        remedy.Inspect("to print an inventory for Ansible", "ls", "-o", "ansible"),
+	"revoke":           remedy.Inspect("fleet delete revokes a machine, and fleet team rm a user; after a theft, see", "help", "team", "stolen"),
 	"rm":               remedy.Inspect("fleet uninstall removes a machine's agent, and fleet delete only revokes the machine; see", "help", "uninstall"),
 	"exec --sudo":      remedy.Fix("to run a command as root", "exec", "-t", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
 	"run --sudo":       remedy.Fix("if sudo needs no password there", "run", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),

@@ -130,6 +130,7 @@ queued at the plane. All other commands stop.`},
 	order.RolloutsTopic,
 	install.HostsTopic,
 	install.RestoreTopic,
+	install.StolenTopic,
 	agent.UpdatesTopic,
 }
 

@@ -143,7 +143,7 @@ func TestFirstBackupBringsTeamBack(t *testing.T) {
 
 	t.Run("a new key for the depot", func(t *testing.T) {
 		w := w.as(t)
-		w.sh(server, "root", w.guideBlockWith("backup", "identity.pem"))
+		w.sh(server, "root", w.guideBlockWith("../reference/credentials", "identity.pem"))
 		var use []string
 		w.poll("the depot's new pin", func() error {
 			pins := regexp.MustCompile(`depot use \S+ --pin \S+`).FindAllString(w.sh(server, "root", "journalctl -u depotd"), -1)
@@ -188,7 +188,7 @@ chmod 755 /root/hold; mount --bind /root/hold /usr/bin/systemd-run`)
 // guideBlockWith returns the commands of a guide's block that mentions a word.
 func (w *world) guideBlockWith(page, word string) string {
 	w.t.Helper()
-	blocks := w.sectionBlocks(w.guide(page), "If the keys are stolen")
+	blocks := w.sectionBlocks(w.guide(page), "Replace the server's keys by hand")
 	i := slices.IndexFunc(blocks, func(block string) bool { return strings.Contains(block, word) })
 	if i < 0 {
 		w.t.Fatalf("%s has no block with %s", page, word)

@@ -30,7 +30,7 @@ a loopback port. Each request needs a token, which you create with agentd token 
 The agent refuses requests from browsers.`}
 
 // RestoreTopic is fleet help restore.
-var RestoreTopic = command.Topic{Name: "restore", Summary: "how to restore the server, or replace its stolen keys", Text: `
+var RestoreTopic = command.Topic{Name: "restore", Summary: "how to restore the server", Text: `
 Point the server's name at a new host. On an administrator's workstation, run:
 
   fleet setup USER@HOST --restore FILE   with the latest backup
@@ -39,5 +39,13 @@ Point the server's name at a new host. On an administrator's workstation, run:
 Owners' workstations have latest.backup in ~/fleet-keys or ~/fleet-backups. If the
 server was broken into or damaged, choose one of the earlier backups there.
 
-The guide docs/guides/backup.md has the details, and the steps to take if those keys are stolen.
+If those keys are stolen, see fleet help stolen. The guide docs/guides/backup.md has the details.
 Packages install it under /usr/share/doc/fleet.`}
+
+// StolenTopic is fleet help stolen.
+var StolenTopic = command.Topic{Name: "stolen", Summary: "what to run after a theft", Text: `
+  a member's laptop   fleet team stolen NAME --since 2d --server USER@HOST
+  the server's keys   fleet setup USER@HOST --new-keys
+  a machine           fleet delete MACHINE
+  a disk image        fleet image retire NAME
+  a token             fleet token rm NAME`}

@@ -82,7 +82,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	return uploadAndPrintSummary(c, p, "The team is recovered on this workstation. If someone else may have your old workstation, do not use replace-key; see \"A laptop is lost\" in the teams guide.")
+	return uploadAndPrintSummary(c, p, "The team is recovered on this workstation. If someone else may have your old workstation, do not use replace-key; see: fleet help team stolen")
 }
 
 // fetchDirectory gets the team's directory. It needs no login.

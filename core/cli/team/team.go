@@ -22,7 +22,7 @@ match it.`,
 		Sub: []*command.Command{
 			initCommand(), useCommand(), statusCommand(), addCommand(b), addOwnKeyCommand(b), replaceKeyCommand(b), removeCommand(b),
 			syncCommand(b), mergeCommand(b), upgradeCommand(b), saveCommand(), allowLinkProgramsCommand(), forgetCommand(),
-			keyBackupCommand(), recoverCommand(),
+			keyBackupCommand(), recoverCommand(), stolenCommand(b),
 		},
 	}
 }

@@ -38,6 +38,11 @@ func (f *Facts) planeAndDepotItems() (items []Item) {
 	}
 
 	items = append(items, f.genericAlertItems()...)
+	if line := f.UnfinishedKeyChange; line != "" {
+		items = append(items, newItem("keys_unfinished", "stolen or lost keys may still work, because their replacement is unfinished",
+			remedy.Fix("to continue").WithCommandLine(line)))
+	}
+
 	items = append(items, f.backupCopyItems()...)
 	items = append(items, f.depotSpaceItems()...)
 	var tokens []Item // they come last, because every machine depends on a certificate

@@ -1,0 +1,59 @@
+package install
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/serverkeys"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// runNewKeys is fleet setup --new-keys.
+func (opts *setupOptions) runNewKeys(ctx context.Context, e *installenv.Env, c *factory.Call, request install.Options) error {
+	s, err := serverkeys.Open(ctx, e, request, opts.install.yes)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	if err := s.Refusal(); err != nil {
+		return err
+	}
+
+	r := s.Keys.Record
+	if r != nil && !r.IsFinished && r.Old != nil && r.Theft != nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "fleet team stolen is already replacing these keys").WithHint("to continue, run: %s",
+			command.Quote("fleet", "team", "stolen", r.Theft.Member, "--since", r.Theft.Since.Format(time.RFC3339), "--server", request.Host))
+	}
+	if r == nil || r.IsFinished || r.Old == nil {
+		r = planehost.NewKeyChange(nil)
+		lines, err := s.Plan(ctx, r)
+		if err != nil {
+			return err
+		}
+		if err := serverkeys.ConfirmPlan(ctx, c, lines, opts.install.yes); err != nil {
+			return err
+		}
+	}
+
+	r.Command = c.RerunCommand()
+	if err := s.Save(ctx, r); err != nil {
+		return err
+	}
+	if err := s.ReplaceKeys(ctx, r); err != nil {
+		return err
+	}
+
+	r.IsFinished = true
+	if err := s.Save(ctx, r); err != nil {
+		return err
+	}
+
+	serverkeys.PrintManualSteps(c, "The server has new keys.", s.ManualSteps(r))
+	return c.PrintResult(setupDoc{Schema: schemaSetup, PlaneURL: s.PlaneURL, DepotURL: s.DepotURL, KeysDir: s.KeysDir(r)}, nil, nil)
+}

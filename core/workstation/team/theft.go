@@ -1,0 +1,109 @@
+package team
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// PlanTheft returns what was on a member's laptop. The removal re-signs the records that show it, so call PlanTheft first.
+func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, error) {
+	editor, err := OpenSigningEditor(ctx, deps)
+	if err != nil {
+		return nil, err
+	}
+	defer editor.Close()
+
+	v := &editor.Accepted.View
+	if err := editor.RequireAdmin(); err != nil {
+		return nil, err
+	}
+	if err := v.Mode().RequireChain("fleet team stolen"); err != nil {
+		return nil, err
+	}
+	_, keys, err := r.NextList(v, time.Now())
+	if err != nil {
+		return nil, err
+	}
+
+	theft := &planehost.Theft{Member: r.MemberName, Since: r.StolenAt, Keys: append(keys, r.AlreadyRemovedKeys(v)...)}
+	if member := v.MemberList.Member(r.MemberName); member != nil {
+		theft.WasAdmin = member.Admin
+	}
+	if slices.Contains(theft.Keys, editor.signerFingerprint) {
+		return nil, errOwnKeyStolen(r.MemberName)
+	}
+
+	introduced := editor.Accepted.KeysIntroducedBy(theft.Keys)
+	for _, key := range v.MemberList.Keys() {
+		isOthers := key.Comment != r.MemberName && key.Fingerprint != editor.signerFingerprint
+		switch {
+		case !isOthers || !slices.Contains(introduced, key.Fingerprint):
+		case isDangerousJobKey(key):
+			theft.Jobs = append(theft.Jobs, planehost.ExposedJob{Name: key.Comment, Key: key.Fingerprint, AddAgain: addAgainCommand(key)})
+		case !slices.Contains(theft.OthersAdded, key.Comment):
+			theft.OthersAdded = append(theft.OthersAdded, key.Comment)
+		}
+	}
+
+	for _, image := range editor.images() {
+		if image.MadeBy == r.MemberName && !image.Retired && !slices.Contains(theft.Images, image.Name) {
+			theft.Images = append(theft.Images, image.Name)
+		}
+	}
+	return theft, nil
+}
+
+func errOwnKeyStolen(member string) error {
+	return fault.New(fault.Refused, wire.CodeConflict, "you are signing with a key of %s that would be removed; nothing was changed", member).
+		WithHint("add a new key with fleet team add, log in with it, and name the stolen one with --key")
+}
+
+// isDangerousJobKey reports whether a limited key can put a thief's code on machines.
+func isDangerousJobKey(key teamlist.Key) bool {
+	l := key.Limits
+	return l != nil && !l.ViewOnly && (l.AllowFiles || len(l.PublishableReleases) > 0 || !key.HasAllowlist())
+}
+
+// addAgainCommand returns the command that gives a new key the same limits.
+func addAgainCommand(key teamlist.Key) string {
+	line := strings.TrimPrefix(key.SignerFileLine(), signerfile.NarrowedKeyPrefix+key.Fingerprint+" ")
+	options, _, _ := strings.Cut(line, " "+key.PublicKey)
+	return printable.ShellCommand("printf", `%s %s\n`, options) + ` "$(cat NEW.pub)" | ` +
+		printable.ShellCommand("fleet", "team", "add", key.Comment, "--key", "/dev/stdin", "--invite", key.Comment+"-new.invite")
+}
+
+// RemovalArgs returns the arguments of fleet team rm that remove exactly these keys of a member, or finish their removal. They
+// spare a key that the member has received since.
+func RemovalArgs(v *teamdir.View, member string, keys []string) (args [][]string) {
+	isOther := func(key teamdir.Key) bool {
+		return !slices.Contains(keys, key.Fingerprint) && !slices.Contains(keys, key.AddedWithFingerprint)
+	}
+	if !slices.ContainsFunc(v.People, func(p teamdir.Person) bool { return p.Name == member && slices.ContainsFunc(p.Keys, isOther) }) {
+		return [][]string{{member}}
+	}
+
+	for _, key := range keys {
+		args = append(args, []string{member, "--key", key})
+	}
+	return args
+}
+
+// IsSameTheft reports whether a record already covers a removal. It covers only the keys that it names, unless it is unfinished:
+// the member may then have been added again.
+func IsSameTheft(v *teamdir.View, record *planehost.KeyChange, r Removal) bool {
+	if record == nil || record.Theft == nil || record.Theft.Member != r.MemberName {
+		return false
+	}
+	isNew := func(key string) bool { return !slices.Contains(record.Theft.Keys, key) }
+	return (!record.IsFinished && r.Fingerprint == "") || !slices.ContainsFunc(r.keysToRemove(v), isNew)
+}
