@@ -69,14 +69,19 @@ func (j *job) signalGroupByName(name string) error {
 	defer j.mu.Unlock()
 
 	endsWait := sig == unix.SIGINT || sig == unix.SIGTERM || sig == unix.SIGHUP || sig == unix.SIGQUIT
-	if endsWait && j.commandExit != nil && j.openOutput != nil && !j.ended { // like ssh, leave the background processes running
-		j.commandExit.Code = 128 + int(sig)
-		j.commandExit.Signal = strings.TrimPrefix(unix.SignalName(sig), "SIG")
-		j.openOutput = nil
-		j.wakeUp()
-		return nil
+	if !endsWait || j.openOutput == nil || j.ended {
+		return j.signalGroup(sig)
 	}
-	return j.signalGroup(sig)
+
+	j.openOutput = nil // like ssh, leave the background processes running
+	if j.commandExit == nil {
+		return j.signalGroup(sig)
+	}
+
+	j.commandExit.Code = 128 + int(sig)
+	j.commandExit.Signal = strings.TrimPrefix(unix.SignalName(sig), "SIG")
+	j.wakeUp()
+	return nil
 }
 
 // setOpenOutput sets `openOutput`, and returns it.

@@ -135,6 +135,13 @@ func (s plainSSH) survivesLostConnection() {
 }
 
 func (s plainSSH) waitForBackgroundEnds() {
+	interrupted := s.begin(`exec fleet rsh web.example 'setsid sleep 1000 & touch began; exec sleep 1000'`)
+	s.nothing(s.h, "dana", "test -e began || echo not yet")
+	s.sys("kill", fmt.Sprint(interrupted.cmd.Process.Pid))
+	if got := interrupted.outcome(); got != `"", exit 143` {
+		s.t.Errorf("a signal while the command runs: got %s", got)
+	}
+
 	for end, want := range map[string]string{"signal": `"", exit 143`, "fleet kill": `"", exit 0`} {
 		p := s.begin(`exec fleet rsh web.example 'sleep 1000 & echo $FLEET_SESSION $! $$ >ids'`)
 		s.nothing(s.h, "dana", "read session daemon shell <ids && ! kill -0 $shell 2>/dev/null || echo not yet")
