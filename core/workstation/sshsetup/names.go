@@ -18,7 +18,7 @@ const (
 	// namesMark separates the settings from the names, which editors list.
 	namesMark = "\n# The machines that fleet last saw:\n"
 	// maxNamesAge is how long the names are used without asking the plane, which has refreshTimeout to answer.
-	maxNamesAge    = time.Hour
+	maxNamesAge    = 5 * time.Minute
 	refreshTimeout = 2 * time.Second
 )
 
@@ -62,12 +62,12 @@ func (s Setup) SaveNames(names []string) error {
 	return errors.Join(durable.WriteIfChanged(s.Path(), text, 0o600), os.Chtimes(s.Path(), time.Time{}, time.Now()))
 }
 
-// Names returns the names of all known machines, and saves them. It asks the plane if the saved names are old, or lack the
-// wanted one. Linked machines work without the plane, so a failure only leaves the names incomplete.
+// Names returns the names of all known machines, and saves them. It asks the plane if the saved names are old, or do not
+// settle the wanted one. Linked machines work without the plane, so a failure only leaves the names incomplete.
 func (s Setup) Names(ctx context.Context, p *localstate.Plane, connect func() (*planeclient.Client, error), wanted string) []string {
 	_, names := s.read()
 	st, err := os.Stat(s.Path())
-	isStale := err != nil || time.Since(st.ModTime()) > maxNamesAge || !slices.Contains(names, wanted)
+	isStale := err != nil || time.Since(st.ModTime()) > maxNamesAge || !slices.Contains(names, wanted) || Twin(names, wanted) != ""
 	if isStale {
 		if listed, err := fetchNames(ctx, connect); err == nil {
 			names = listed
