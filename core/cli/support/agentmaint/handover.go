@@ -65,6 +65,7 @@ type formerKeys struct {
 	row          wire.Machine // before the transfer
 	fingerprints []string
 	isOtherLeft  bool // another key has full access
+	hasStrangers bool // such a key is not the new owner's, and may be one that an earlier owner has left
 	isOverSSH    bool
 	losesAccess  bool // see losesAccessByTransfer
 	isUnknown    bool // the machine has not reported all its signers
@@ -102,7 +103,7 @@ func (h *Handover) Run(ctx context.Context, m lookup.Machine, transfer func() er
 
 func (h *Handover) findFormerKeys(ctx context.Context, m lookup.Machine) (keys formerKeys, err error) {
 	keys.machine = m
-	if keys.row, err = h.client.Machine(ctx, m.ID); err != nil || keys.row.Owner == h.newOwner {
+	if keys.row, err = h.client.Machine(ctx, m.ID); err != nil {
 		return keys, err
 	}
 
@@ -125,11 +126,19 @@ func (h *Handover) findFormerKeys(ctx context.Context, m lookup.Machine) (keys f
 	}
 
 	keys.isUnknown = report.Incomplete && !keys.isOverSSH
+	next := owner
+	if owner.Name != h.newOwner {
+		next, _ = h.client.Person(ctx, h.newOwner) // the transfer reports a missing user
+	}
+
 	for _, s := range signers {
-		if slices.ContainsFunc(owner.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == s.Fingerprint }) {
+		isSigner := func(k wire.PersonKey) bool { return k.Fingerprint == s.Fingerprint }
+		isNewOwners := slices.ContainsFunc(next.Keys, isSigner)
+		if slices.ContainsFunc(owner.Keys, isSigner) && !isNewOwners {
 			keys.fingerprints = append(keys.fingerprints, s.Fingerprint)
 		} else if s.Kind == wire.SignerFull {
 			keys.isOtherLeft = true
+			keys.hasStrangers = keys.hasStrangers || !isNewOwners
 		}
 	}
 	return keys, ctx.Err()
@@ -230,6 +239,9 @@ func (k formerKeys) result(newOwner string, removalErr error) HandoverResult {
 	case len(k.fingerprints) == 0 && k.isUnknown:
 		return HandoverResult{Note: fmt.Sprintf("%s has not reported its signers, and may accept the key of %s; check later with: %s",
 			name, formerOwner, command.Quote("fleet", "signers", "ls", name))}
+	case len(k.fingerprints) == 0 && k.hasStrangers:
+		return HandoverResult{Note: fmt.Sprintf("%s also accepts keys that are not those of %s; check them with: %s",
+			name, newOwner, command.Quote("fleet", "signers", "ls", name))}
 	case len(k.fingerprints) == 0:
 		return HandoverResult{}
 	case k.isOtherLeft && removalErr == nil:
