@@ -51,6 +51,10 @@ func (d Dirs) recordFurtherLogin(ctx context.Context, login furtherLogin) error 
 		return err
 	}
 
+	if jobs := filepath.Dir(filepath.Dir(dir)); filepath.Base(jobs) == "jobs" { // a job's mux knows only the job's directory
+		dir = filepath.Dir(jobs)
+	}
+
 	var file struct {
 		Logins []furtherLogin `json:"logins"`
 	}
