@@ -132,7 +132,7 @@ func (opts *signersAddOptions) checkLimitsKept(data string, keys []wire.Signer) 
 		switch {
 		case old.HasAllowlist() && !key.HasAllowlist():
 			return fault.New(fault.Refused, "would_widen",
-				"cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or add --yes", key.Fingerprint)
+				"cannot give limited key %s permission to run any command; pass --allow and --allow-script again, remove the key first, or add --yes", key.Fingerprint)
 		case !old.ExpiresAt().IsZero() && key.ExpiresAt().IsZero():
 			return fault.New(fault.Refused, "would_widen", "cannot remove the expiry date of key %s; pass --until again, or add --yes", key.Fingerprint)
 		}

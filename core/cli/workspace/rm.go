@@ -163,6 +163,7 @@ func confirmUnsavedLoss(ctx context.Context, c *command.Call, agent *reach.Agent
 		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.MachineCall.DisplayName(), "--dir", workspace.Path))
 	}
 
+	c.Notef("Files that git ignores, such as .env, are deleted too.")
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")
 	if err != nil {
 		return false, err
