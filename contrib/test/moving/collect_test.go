@@ -87,7 +87,7 @@ func TestCollectingSurvivesFaults(t *testing.T) { // R62
 	}
 
 	t.Log("a lost or stuck result is reported once, and its files are fetched again")
-	w.uploadsBetweenRuns("moor", "echo lost >data/lost; seq 700000 >data/stuck")
+	w.uploadsBetweenRuns("moor", "echo lost >data/lost; seq 2 700000 >data/stuck")
 	stuck := readFile(t, w.root+"/data/stuck")
 	var second string
 	w.poll("the second piece", func() error {
@@ -158,27 +158,67 @@ func TestMachinesShareRoomInDepot(t *testing.T) { // R62
 	t.Log("a backlog that has not shrunk for two days is reported")
 	state := w.root + "/copy/.fleet/state.json"
 	writeText(t, state, regexp.MustCompile(`"bytes":\d+,"at":"[^"]*"`).ReplaceAllString(readFile(t, state), `"bytes":1,"grown":true,"at":"2020-01-01T00:00:00Z"`))
-	w.collects("test ! -e copy/moor/data/big; test ! -e copy/fen/data/big; dd if=/dev/zero of=data/more bs=1048576 seek=109 count=1 2>/dev/null",
+	w.collects("test ! -e copy/moor/data/big; test ! -e copy/fen/data/big; echo >data/more; "+
+		"dd if=/dev/zero of=data/more bs=1048576 seek=109 count=1 2>/dev/null",
 		3, "fen: it is not catching up")
 	w.must("/usr/bin/env", "cmp", w.root+"/data/big", w.root+"/copy/moor/data/big")
 	w.must("/usr/bin/env", "cmp", w.root+"/data/big", w.root+"/copy/fen/data/big")
 }
 
-func TestOlderProgramsAreNamedForOnlyNew(t *testing.T) {
+func TestCollectingWorksWithPreviousRelease(t *testing.T) {
 	t.Parallel()
 	old := released.Latest.Need(t)
-	for _, tc := range []struct {
-		name, planed, agentDir, words string
-		exit                          int
-	}{
-		{"agent", "planed", old.AgentDir, "the agent of box is too old", 3},
-		{"plane", old.Planed(), bin, "the plane is too old for --only-new", 9},
-	} {
+	for _, tc := range []struct{ name, planed, agentDir string }{{"agent", "planed", old.AgentDir}, {"plane", old.Planed(), bin}} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newWorldOf(t, tc.planed, withoutBlockers(t, tc.agentDir))
 			w.addressedAgent("box")
 			w.startDepot()
-			w.fails(tc.exit, tc.words, "run", "box", "--fetch", "/etc/passwd", "--to", w.root+"/copy", "--only-new")
+			collect := []string{"run", "box", "--fetch", "/etc/passwd", "--to", w.root + "/copy", "--only-new"}
+			w.must("fleet", collect...)
+			w.fails(0, "for 0 files", collect...)
 		})
 	}
+}
+
+func TestCollectingRunsCommandAndKeepsSourcesApart(t *testing.T) { // R62
+	t.Parallel()
+	w := newCollectWorld(t, "moor")
+	collect := func(source string, more ...string) []string {
+		return append([]string{"run", "-qn", "moor", "--fetch", w.root + source, "--to", w.root + "/copy", "--only-new"}, more...)
+	}
+
+	t.Log("a command makes a snapshot")
+	w.must("/usr/bin/env", "sqlite3", w.root+"/live.db", "create table t(n); insert into t values (42)")
+	w.must("/usr/bin/env", "sh", "-ec", "cd "+w.root+"; mkdir -p blog/data; echo blog >blog/data/log")
+	w.must("fleet", collect("/data", "--", "sqlite3", w.root+"/live.db", ".backup "+w.root+"/data/m.db")...)
+	w.wantText(w.must("/usr/bin/env", "sqlite3", w.root+"/copy/moor/data/m.db", "select n from t"), "42")
+	if got := must(filepath.Glob(w.root + "/copy/moor/data/*")); len(got) != 1 {
+		t.Errorf("got %q, want only the snapshot", got)
+	}
+	w.fails(7, "", collect("/data", "--", "sh", "-c", "exit 7")...)
+
+	t.Log("a key that may only fetch runs nothing")
+	plain := w.args
+	w.args = slices.Concat(plain, []string{"--", "touch", w.root + "/ran"})
+	w.collects("", 3, "not_allowed")
+	w.args = plain
+
+	t.Log("a command that fails between two runs is reported by the next, once")
+	w.agents["moor"].process.end(syscall.SIGTERM)
+	w.fails(8, "", collect("/data", "--", "false")...)
+	w.agents["moor"].start()
+	w.poll("the order", func() error {
+		if open := w.must("fleet", "order", "ls", "--json"); regexp.MustCompile(`"(waiting|claimed|running)"`).MatchString(open) || len(w.archivesInDepot()) == 0 {
+			return errors.New(open)
+		}
+		return nil
+	})
+	w.fails(3, "the command of order", collect("/data")...)
+	w.must("fleet", collect("/data")...)
+
+	t.Log("a second source needs --yes once")
+	w.fails(3, "use another --to, or add --yes", collect("/blog/data")...)
+	w.must("fleet", collect("/blog/data", "--yes")...)
+	w.must("fleet", collect("/blog/data")...)
+	w.wantCopy("moor/data/log", "blog\n")
 }

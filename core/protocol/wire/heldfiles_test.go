@@ -4,37 +4,32 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"math"
 	"testing"
-	"time"
 )
 
-type fakeFileInfo struct {
-	fs.FileInfo
-	size, modTime int64
+func TestFullListOfHeldFilesFitsOrderAndMissesNothing(t *testing.T) { // R62
+	for _, level := range []Level{LevelStated, LevelContent} {
+		t.Run(level.String(), func(t *testing.T) { testFullList(t, level) })
+	}
 }
 
-func (f fakeFileInfo) Size() int64        { return f.size }
-func (f fakeFileInfo) ModTime() time.Time { return time.Unix(f.modTime, 0) }
-
-func TestFullListOfHeldFilesFitsOrderAndMissesNothing(t *testing.T) { // R62
-	info := fakeFileInfo{size: 1}
-	files := map[string]fs.FileInfo{}
+func testFullList(t *testing.T, level Level) {
+	var files []HeldFile
 	for i := range MaxHeldFiles {
-		files[fmt.Sprint("old", i)] = info
+		files = append(files, HeldFile{fmt.Sprint("old", i), 1, FileTime{ModTime: int64(i)}})
 	}
-	held := NewHeldFiles(files, math.MaxInt64)
+	held := NewHeldFiles(files, math.MaxInt64, level)
 	for i := range MaxHeldStarts {
 		held.Starts[NameDigest(fmt.Sprint(i))] = FileStart{Size: math.MaxInt64, SHA256: make([]byte, 32)}
 	}
 
-	for name := range files {
-		if !held.Has(name, info) {
-			t.Fatalf("%s is not listed", name)
+	for _, f := range files {
+		if !held.Has(f) {
+			t.Fatalf("%s is not listed", f.Name)
 		}
-		if held.Has("new-"+name, info) || held.Has(name, fakeFileInfo{size: 2}) || held.Has(name, fakeFileInfo{size: 1, modTime: -1}) {
-			t.Fatalf("a new or changed %s passes for a held file", name)
+		if held.Has(HeldFile{"new-" + f.Name, 1, f.FileTime}) || held.Has(HeldFile{f.Name, 2, f.FileTime}) || held.Has(HeldFile{f.Name, 1, FileTime{ModTime: -1}}) {
+			t.Fatalf("a new or changed %s passes for a held file", f.Name)
 		}
 	}
 
@@ -42,7 +37,7 @@ func TestFullListOfHeldFilesFitsOrderAndMissesNothing(t *testing.T) { // R62
 	if text, _ := json.Marshal(held); len(text) > MaxOrderText-reserved {
 		t.Errorf("the list takes %d bytes, want at most %d", len(text), MaxOrderText-reserved)
 	}
-	if NewHeldFiles(nil, 1).Salt == held.Salt {
+	if NewHeldFiles(nil, 1, level).Salt == held.Salt {
 		t.Error("two orders have the same salt")
 	}
 }
@@ -50,7 +45,13 @@ func TestFullListOfHeldFilesFitsOrderAndMissesNothing(t *testing.T) { // R62
 func TestHashOfHeldFileNeverChanges(t *testing.T) {
 	// printf 'salt 3 -5 data/a' | sha256sum
 	hash, _ := hex.DecodeString("fa7966385902e9c8")
-	if held := (HeldFiles{Salt: "salt", Hashes: hash}); !held.Has("data/a", fakeFileInfo{size: 3, modTime: -5}) {
+	if held := (HeldFiles{Salt: "salt", Hashes: hash}); !held.Has(HeldFile{"data/a", 3, FileTime{-5, 7, true}}) {
 		t.Error("the file is not found")
+	}
+
+	// printf 'salt 3 -5.000000007 data/a' | sha256sum
+	hash, _ = hex.DecodeString("72cd8d5e847085f6")
+	if held := (HeldFiles{Salt: "salt", Hashes: hash, ByContent: true}); !held.Has(HeldFile{"data/a", 3, FileTime{-5, 7, true}}) {
+		t.Error("the file is not found by its exact time")
 	}
 }

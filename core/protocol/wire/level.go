@@ -14,9 +14,11 @@ const (
 	LevelUnstated Level = iota
 	// LevelStated is the first level that programs send.
 	LevelStated
+	// LevelContent is the level of the release after 0.1.0-3752. Its agents know HeldFiles.ByContent.
+	LevelContent
 
 	// CurrentLevel is the level of this program.
-	CurrentLevel = LevelStated
+	CurrentLevel = LevelContent
 )
 
 // HeaderLevel carries the sender's Level in a user's requests to the plane, and in the responses of the plane and the depot. An agent

@@ -32,6 +32,7 @@ type Status struct {
 type Upload struct {
 	Err                       error
 	IsDeleted                 bool // the depot no longer has them
+	IsForOtherKey             bool
 	IsMissing, IsUploading    bool
 	Pieces                    int // how much of a missing upload has arrived
 	InBucket, IsMachineAbsent bool
@@ -65,8 +66,14 @@ func Next(pending Order, o Status, upload *Upload, now time.Time) Action {
 		return Action{Forget, pending, fmt.Errorf("order %s was %s", o.ID, phrase.DescribeOrderState(o.OrderRecord))}
 	case o.StartedAt == nil:
 		return Action{Forget, pending, nil}
+	case upload == nil && pending.OwesResult && !o.Succeeded():
+		pending.OwesResult = false
+		return Action{Download, pending, fmt.Errorf("the command of order %s failed: %s", o.ID, phrase.DescribeOrderState(o.OrderRecord))}
 	case upload == nil:
 		return Action{Download, pending, nil}
+	case upload.IsForOtherKey:
+		return Action{Forget, pending, fmt.Errorf("cannot open the files of order %s: %w; the machine is asked again, "+
+			"but files that it has deleted since then are missing", o.ID, upload.Err)}
 	case upload.IsDeleted:
 		return Action{Forget, pending, nil}
 	}

@@ -18,6 +18,8 @@ func TestNext(t *testing.T) { // R62
 		at := &wire.Time{Time: now.Add(-ago)}
 		return Status{OrderRecord: wire.OrderRecord{State: wire.OrderDone, Exit: new(0), StartedAt: at, EndedAt: at}, Earlier: earlier}
 	}
+	failed := ended(0, 0)
+	failed.Exit = new(1)
 	missing := &Upload{IsMissing: true}
 
 	for _, tc := range []struct {
@@ -33,6 +35,10 @@ func TestNext(t *testing.T) { // R62
 		{"refused between runs", Order{}, in(wire.OrderRefused), nil, Forget, "refused"},
 		{"refused in this run", Order{}, Status{OrderRecord: in(wire.OrderRefused).OrderRecord, IsWatched: true}, nil, Forget, ""},
 		{"done", Order{}, ended(0, 0), nil, Download, ""},
+		{"command succeeded", Order{OwesResult: true}, ended(0, 0), nil, Download, ""},
+		{"command failed", Order{OwesResult: true}, failed, nil, Download, "the command"},
+		{"failure was reported", Order{}, failed, nil, Download, ""},
+		{"for another key", Order{}, ended(0, 0), &Upload{IsForOtherKey: true}, Forget, "asked again"},
 		{"deleted", Order{}, ended(0, 0), &Upload{IsDeleted: true}, Forget, ""},
 		{"slow", Order{}, ended(time.Minute, 0), missing, Wait, ""},
 		{"stuck", Order{}, ended(20*time.Minute, 0), missing, AskAgain, "no progress"},

@@ -23,7 +23,7 @@ func TestSavedFilesSurvivePowerCut(t *testing.T) { // R62
 
 		s.write("2027/01/log", long+"more")
 		s.write("settings", "new")
-		s.write("big", long)
+		s.write("big", "other "+long)
 		s.save(s.pack(10_000))
 		disk.Require(s.path("moor"), s.path(replacedDir), s.path(partialDir))
 
@@ -57,6 +57,7 @@ func TestFullDiskLosesNothing(t *testing.T) { // R62
 		s.write("log", long+"more")
 		s.write("new", "new")
 		archive := s.pack(filearchive.MaxBytes)
+		index := s.files(indexDir)["id"]
 
 		disk.Answer(func(path string) syscall.Errno {
 			if strings.Contains(path, incomingDir) {
@@ -64,11 +65,11 @@ func TestFullDiskLosesNothing(t *testing.T) { // R62
 			}
 			return 0
 		})
-		if _, _, err := s.Save("id", bytes.NewReader(archive), false); !errors.Is(err, syscall.ENOSPC) {
+		if _, err := s.Save("id", bytes.NewReader(archive), false); !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("got %v, want a full disk, so that the archive stays in the depot", err)
 		}
 		s.want("moor/data", map[string]string{"log": long})
-		s.want(stateDir, map[string]string{"lock": ""})
+		s.want(stateDir, map[string]string{"lock": "", "index/id": index})
 
 		disk.Answer(func(string) syscall.Errno { return 0 })
 		s.save(archive)

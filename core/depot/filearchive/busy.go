@@ -1,0 +1,148 @@
+package filearchive
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// CompanionSuffixes end the names of the files that belong to an SQLite database. Beside another state of it, they destroy rows.
+var CompanionSuffixes = []string{"-journal", "-wal", "-shm"}
+
+const maxReads = 4 // of a file that changes meanwhile
+
+var (
+	errBusy      = errors.New("it keeps changing while it is read; fetch a snapshot that the order's command makes, as with sqlite3 FILE '.backup COPY'")
+	errPostponed = errors.New("the archive is full")
+)
+
+// DatabaseOf returns the name of the database that a file would belong to, or "".
+func DatabaseOf(name string) string {
+	for _, suffix := range CompanionSuffixes {
+		if database, found := strings.CutSuffix(name, suffix); found && !strings.HasSuffix(database, "/") && DatabaseOf(database) == "" {
+			return database
+		}
+	}
+	return ""
+}
+
+// sibling returns the file whose name differs from f's only in its end, if it is to be packed.
+func (p *Packer) sibling(f source, name string) (_ source, found bool) {
+	if !strings.Contains(name, "/") { // the neighbors of a fetched path were not asked for
+		return f, false
+	}
+	f.path = f.path[:strings.LastIndex(f.path, "/")] + name[strings.LastIndex(name, "/"):]
+	f.name = name
+	info, err := os.Lstat(f.path)
+	return f, err == nil && info.Mode().IsRegular()
+}
+
+// addSteady packs a file and its companions as they were at one moment, or leaves all of them out.
+func (p *Packer) addSteady(f source, mayCut bool) error {
+	if p.Rewind == nil {
+		return p.addFile(f, mayCut)
+	}
+
+	for reads := 1; ; reads++ {
+		if err := p.out.Flush(); err != nil {
+			return err
+		}
+		before, offset := p.usage, p.written.count
+		cause := p.addWithCompanions(f, mayCut)
+		if cause != errBusy && cause != errPostponed {
+			return cause
+		}
+
+		p.usage = before
+		if err := p.rewind(offset); err != nil || cause == errPostponed {
+			return err
+		} else if reads == maxReads {
+			return p.RecordFailure(fmt.Errorf("%s: %w", f.path, errBusy))
+		}
+		time.Sleep(time.Duration(reads) * 50 * time.Millisecond)
+	}
+}
+
+func (p *Packer) rewind(offset int64) error {
+	if err := p.out.Flush(); err != nil || offset == p.written.count {
+		return err
+	}
+	p.written.count = offset
+	return p.Rewind(offset)
+}
+
+func (p *Packer) addWithCompanions(f source, mayCut bool) error {
+	group := []source{f}
+	for _, suffix := range CompanionSuffixes {
+		if companion, found := p.sibling(f, f.name+suffix); found && DatabaseOf(companion.name) == f.name {
+			companion.isCompanion = true
+			group = append(group, companion)
+		}
+	}
+	before, _ := p.stat(f.path)
+	isHeld := func(name string, info fs.FileInfo) bool {
+		return p.Held != nil && info != nil && p.Held.Has(wire.HeldFileOf(name, info))
+	}
+	hasChanged := !isHeld(f.name, before)
+
+	for _, member := range group {
+		if !hasChanged { // otherwise the receiver keeps only the companions that the archive mentions
+			if info, _ := p.stat(member.path); isHeld(member.name, info) {
+				continue
+			}
+		}
+		whole := p.wholeFiles
+		err := p.addFile(member, mayCut)
+		if err == errPostponed && p.postponed == nil {
+			p.postponed = &f
+		}
+		if err != nil && (err != errPostponed || !mayCut) {
+			return err
+		} else if p.wholeFiles == whole { // a companion waits if its database does
+			break
+		}
+	}
+
+	if len(group) > 1 && before != nil {
+		if now, err := p.stat(f.path); err != nil || !isSameState(before, now) {
+			return errBusy
+		}
+	}
+	return nil
+}
+
+func isSameState(a, b fs.FileInfo) bool {
+	return a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
+}
+
+// isFresh reports whether another write might leave a file's time unchanged.
+func isFresh(info fs.FileInfo) bool { return time.Since(info.ModTime()).Abs() <= timeResolution }
+
+// wasRewritten reports whether a file may never have begun with the bytes that were read. As in package filecopy, a log that
+// grows is read a second time.
+func wasRewritten(file *os.File, before fs.FileInfo, read wire.FileStart) bool {
+	now, err := file.Stat()
+	if err != nil || (isSameState(before, now) && !isFresh(now)) {
+		return false
+	} else if !isSameState(before, now) && now.Size() <= before.Size() {
+		return true
+	}
+	isIntact, _ := StartsWith(io.NewSectionReader(file, 0, read.Size), read, io.Discard)
+	return !isIntact
+}
+
+type countingWriter struct {
+	io.Writer
+	count int64
+}
+
+func (w *countingWriter) Write(p []byte) (int, error) {
+	w.count += int64(len(p))
+	return w.Writer.Write(p)
+}

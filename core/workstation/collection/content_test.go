@@ -1,0 +1,175 @@
+package collection
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/depot/filearchive"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// shell runs a script in the device's directory. Afterwards, the files that it has written are no longer fresh.
+func (s *site) shell(script string) string {
+	s.t.Helper()
+	must(s.t, os.MkdirAll(s.device, 0o755))
+	cmd := exec.Command("sh", "-ec", "PATH=$PATH:/usr/sbin\n"+script)
+	cmd.Dir = s.device
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		s.t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	must(s.t, filepath.Walk(s.device, func(path string, info fs.FileInfo, err error) error {
+		if err != nil || !info.Mode().IsRegular() || info.ModTime().Year() == 1970 {
+			return err
+		}
+		s.clock++
+		return os.Chtimes(path, time.Time{}, time.Unix(s.clock, 0))
+	}))
+	return string(out)
+}
+
+func need(t *testing.T, program string) {
+	if exec.Command("sh", "-c", "PATH=$PATH:/usr/sbin; command -v "+program).Run() != nil {
+		t.Skipf("%s is not installed; see contrib/setup.sh", program)
+	}
+}
+
+func TestFilesOfOneSizeAndTimeAreToldApart(t *testing.T) { // R62
+	for _, tc := range []struct {
+		name, times string
+		losesIndex  bool
+		runs        int
+	}{
+		{"same second", "b=5.2", false, 1},
+		{"same second without an index", "b=5.2", true, 2},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			s := newSite(t)
+			s.shell("seq 100 400 >a; touch -d 1970-01-02T00:00:05.1 a")
+			s.collect()
+			if tc.losesIndex {
+				must(t, s.root.WriteFile(indexDir+"/id", []byte("damaged"), 0o600))
+			}
+
+			s.shell("name=a; " + tc.times + "; seq 200 500 >$name; touch -d 1970-01-02T00:00:0$b $name")
+			for run := 1; run <= tc.runs; run++ {
+				if got := s.collect().HasMore; got != (run < tc.runs) {
+					t.Fatalf("run %d: more remains: %v", run, got)
+				}
+			}
+			s.shell("for f in *; do cmp $f " + s.path("moor/data") + "/$f; done")
+		})
+	}
+}
+
+func TestExistingCollectionIsNotFetchedAgain(t *testing.T) {
+	s := newSite(t)
+	s.level = wire.LevelStated
+	s.shell("echo a >a; seq 300 >b")
+	s.collect()
+	must(t, s.root.RemoveAll(indexDir))
+	if got := s.collect(); got.FileCount != 0 {
+		t.Errorf("an older agent sent %+v", got.Changes)
+	}
+
+	s.level = wire.LevelContent
+	if got := s.collect(); got.Bytes != 0 || got.HasMore || s.collect().FileCount != 0 {
+		t.Errorf("got %+v, want only hashes, once", got)
+	}
+}
+
+func TestDiskThatIgnoresTimes(t *testing.T) {
+	s := newSite(t)
+	s.write("a", "a")
+	s.collect()
+
+	x := s.openIndex("id") // imitate such a disk
+	e := x.entries["data/a"]
+	e.LocalTime = 77e9
+	x.put(e)
+	must(t, errors.Join(x.store(), s.root.Chtimes("moor/data/a", time.Time{}, time.Unix(77, 0))))
+	for _, s.level = range []wire.Level{wire.LevelStated, wire.LevelContent} {
+		if got := s.collect(); got.FileCount != 0 {
+			t.Errorf("%+v travelled again", got.Changes)
+		}
+	}
+}
+
+func TestDatabaseAndCompanionsChangeTogether(t *testing.T) { // R62
+	need(t, "sqlite3")
+	const open = `sqlite3 m.db '.dbconfig no_ckpt_on_close on' 'pragma journal_mode=wal' 'create table if not exists t(n)' 'insert into t values (1)'`
+	const closed = `sqlite3 m.db 'insert into t select value from generate_series(1, 3000)'`
+	wantRows := func(s *site, want string) {
+		s.t.Helper()
+		if got := s.shell("rm -rf ../look; cp -r " + s.path("moor/data") + " ../look; sqlite3 ../look/m.db 'select count(*) from t'"); got != want+"\n" {
+			s.t.Errorf("got %q rows, want %s", got, want)
+		}
+	}
+
+	for _, level := range []wire.Level{wire.LevelStated, wire.LevelContent} {
+		s := newSite(t)
+		s.level = level
+		s.shell(open + "; echo text >notes; echo text >notes-journal")
+		s.collect()
+		s.shell("touch m.db") // the companions are confirmed
+		s.collect()
+		wantRows(s, "1")
+
+		s.shell(open)
+		late := s.pack(filearchive.MaxBytes)
+		s.shell(closed + "; rm notes-journal; echo other >notes")
+		s.collect()
+		wantRows(s, "3002")
+		_, err := s.Save("id", bytes.NewReader(late), true)
+		must(t, err)
+		if got := slices.Sorted(maps.Keys(s.files("moor/data"))); !slices.Equal(got, []string{"m.db", "notes", "notes-journal"}) {
+			t.Errorf("got the files %q", got)
+		}
+
+		s.shell(closed + "; " + open)
+		if !s.save(s.pack(30_000)).HasMore {
+			t.Fatal("the database was not cut")
+		}
+		wantRows(s, "3002")
+		s.collect()
+		wantRows(s, "6003")
+	}
+}
+
+func TestPrivateDirectoriesStayPrivate(t *testing.T) { // R62
+	defer syscall.Umask(syscall.Umask(0o022))
+	s := newSite(t)
+	s.shell("mkdir old own; touch old/f own/f")
+	s.collect()
+	must(t, errors.Join(s.root.RemoveAll(indexDir), s.root.Chmod("moor/data/old", 0o755|fs.ModeSetgid), s.root.Chmod("moor/data/own", 0o775)))
+	wantModes := func(want string) {
+		t.Helper()
+		x := saver{index: s.openIndex("id")}
+		if got := fmt.Sprint(x.modeOf("moor/data/old"), x.modeOf("moor/data/own"), x.modeOf("moor/data/new")); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+
+	s.shell("mkdir new; touch new/f; chmod 700 old own; chmod 550 new")
+	defer s.shell("chmod 700 new")
+	if got := s.collect().Warnings; len(got) != 1 || !strings.HasSuffix(got[0], `["moor/data/old"]`) {
+		t.Errorf("got the warnings %q", got)
+	}
+	wantModes("dgrwx------ drwxrwxr-x drwxr-x---")
+
+	must(t, s.root.Chmod("moor/data/old", 0o755))
+	s.shell("touch old/g")
+	s.collect()
+	wantModes("drwxr-xr-x drwxrwxr-x drwxr-x---")
+}

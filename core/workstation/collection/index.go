@@ -1,0 +1,102 @@
+package collection
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"io"
+	"io/fs"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// indexEntry describes a local file for as long as it has this size and LocalTime.
+type indexEntry struct {
+	Name wire.Exact `json:"name"` // see index.nameOf
+	wire.FileStart
+	wire.FileTime       // on the machine
+	LocalTime     int64 `json:"local_ns"`
+}
+
+// index remembers the content of one machine's files. It is only a cache.
+type index struct {
+	*Collection
+	id      string
+	entries map[string]indexEntry
+	isDirty bool
+}
+
+// openIndex treats a missing or damaged index as empty.
+func (c *Collection) openIndex(id string) *index {
+	x := &index{Collection: c, id: id, entries: map[string]indexEntry{}}
+	var list []indexEntry
+	if text, err := c.root.ReadFile(path.Join(indexDir, id)); err == nil && json.Unmarshal(text, &list) == nil {
+		for _, e := range list {
+			x.entries[string(e.Name)] = e
+		}
+	}
+	return x
+}
+
+// nameOf returns a file's name in the index, which survives a rename of the machine's directory.
+func (x *index) nameOf(file string) string { return strings.TrimPrefix(file, x.Machines[x.id].Dir+"/") }
+
+// store writes the entries of the files that still exist.
+func (x *index) store() error {
+	if !x.isDirty {
+		return nil
+	}
+	var list []indexEntry
+	for name, e := range x.entries {
+		if x.exists(path.Join(x.Machines[x.id].Dir, name)) || x.exists(name) {
+			list = append(list, e)
+		}
+	}
+
+	text, _ := json.Marshal(list) // no field can fail
+	if err := x.root.MkdirAll(indexDir, 0o700); err != nil {
+		return err
+	}
+	return durable.WriteFile(x.path(path.Join(indexDir, x.id)), text, 0o600)
+}
+
+// lookup returns a file's entry. Without a valid one, it has no hash, and the local time stands for the machine's.
+func (x *index) lookup(file string, info fs.FileInfo) indexEntry {
+	if e, found := x.entries[x.nameOf(file)]; found && e.Size == info.Size() && e.LocalTime == info.ModTime().UnixNano() {
+		return e
+	}
+	return indexEntry{wire.Exact(x.nameOf(file)), wire.FileStart{Size: info.Size()}, wire.FileTime{ModTime: info.ModTime().Unix()}, info.ModTime().UnixNano()}
+}
+
+// content is like lookup, but reads the file if its hash is unknown.
+func (x *index) content(file string) (e indexEntry, err error) {
+	info, err := x.root.Lstat(file)
+	if err != nil {
+		return e, err
+	}
+	if e = x.lookup(file, info); e.SHA256 == nil {
+		if e.FileStart, err = x.digest(file); err == nil {
+			x.put(e)
+		}
+	}
+	return e, err
+}
+
+func (x *index) put(e indexEntry) {
+	x.entries[string(e.Name)] = e
+	x.isDirty = true
+}
+
+func (c *Collection) digest(name string) (wire.FileStart, error) {
+	file, err := c.openRegular(name)
+	if err != nil {
+		return wire.FileStart{}, err
+	}
+	defer file.Close()
+
+	digest := sha256.New()
+	size, err := io.Copy(digest, file)
+	return wire.FileStart{Size: size, SHA256: digest.Sum(nil)}, err
+}
