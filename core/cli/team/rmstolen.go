@@ -35,7 +35,7 @@ func (r *removeOptions) undoThiefAtPlane(ctx context.Context, c *factory.Call, p
 		undo := trail.Plan(persons)
 		if undo.IsEmpty() {
 			if len(trail.OthersInvited) > 0 {
-				r.withTodoOutput(c.Call).Notef("Check these new users of the plane, whose invitations may have been stolen too: %s",
+				r.withTodoOutput(c.Call).Notef("Check the new keys of these users at the plane, whose invitations may have been stolen too: %s",
 					strings.Join(trail.OthersInvited, ", "))
 			}
 			return nil

@@ -57,7 +57,7 @@ func stolenCommand(b installenv.Build) *command.Command {
 did since the theft, and removes the jobs and images that the laptop may have had.
 
 Pass --server if the laptop could log in to the server, or had its keys or a backup. fleet then
-removes those logins, and replaces the server's keys as fleet setup --new-keys does.
+removes the member's keys there, and replaces the server's as fleet setup --new-keys does.
 
 While something waits, such as an offline machine, the exit code is 8. Any administrator can then
 run the command again. After exit code 0, nothing from the laptop works, except what fleet lists.
@@ -128,6 +128,8 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 
 	var theft *planehost.Theft
 	switch {
+	case isOnServer && t.server.Keys.Record.Old == nil && t.server.Refusal() == nil: // a service was down at first
+		theft = t.server.Keys.Record.Theft
 	case isOnServer:
 		t.record = t.server.Keys.Record
 	case isLocal && t.server == nil && t.record.Old != nil && !t.record.IsFinished:
@@ -152,6 +154,7 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 
 	if opts.StolenAt.Before(t.record.Theft.Since) { // the theft was earlier than it seemed
 		t.record.Theft.Since = opts.StolenAt
+		t.record.Theft.HasNoHistory = t.record.Theft.HasNoHistory || !t.isStillMember()
 	}
 	t.record.Command = t.call.RerunCommand()
 	return t.save(ctx)
@@ -211,12 +214,7 @@ func (t *theftRun) revoke(ctx context.Context) error {
 		return cmp.Or(removal, ctx.Err(), errors.New("the member list still has the keys"))
 	}
 
-	err := t.stopRunningOrders(ctx)
-	for _, image := range t.record.Theft.Images {
-		if !t.record.IsFinished { // it may have been built again since
-			err = worse(err, t.env.RunFleet(ctx, "image", "retire", image))
-		}
-	}
+	err := worse(t.stopRunningOrders(ctx), t.retireImages(ctx))
 	if t.server != nil {
 		if err = worse(t.secureServer(ctx), err); err == nil && removal != nil { // the depot's signers may have held it up
 			removal = t.removeFromTeam(ctx)
@@ -227,7 +225,26 @@ func (t *theftRun) revoke(ctx context.Context) error {
 	}
 
 	t.record.IsFinished = true
-	return t.save(ctx)
+	if err := t.save(ctx); err != nil || t.server == nil || t.record.Old != nil {
+		return err
+	}
+	return t.server.Refusal() // a repeat cannot help, so the overview must not ask for one
+}
+
+// retireImages retires each image once, because a colleague may build it again.
+func (t *theftRun) retireImages(ctx context.Context) error {
+	for theft := t.record.Theft; len(theft.Images) > 0; {
+		err := t.env.RunFleet(ctx, "image", "retire", theft.Images[0])
+		if err != nil && fault.CodeOf(err) != wire.CodeNotFound { // the removal discards an image from after the theft
+			return err
+		}
+
+		theft.Images = theft.Images[1:]
+		if err := t.save(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // currentTeam returns an empty team if it cannot read the real one.
@@ -328,9 +345,7 @@ func (t *theftRun) secureServer(ctx context.Context) error {
 	switch {
 	case removed.UnchangedFiles != nil: // new keys would be the thief's too
 		return fmt.Errorf("cannot write these files on the server, so remove the keys yourself: %s", strings.Join(removed.UnchangedFiles, ", "))
-	case t.record.Old == nil:
-		return t.server.Refusal()
-	case t.record.IsFinished:
+	case t.record.Old == nil, t.record.IsFinished:
 		return nil
 	}
 	return t.server.ReplaceKeys(ctx, t.record)
@@ -361,7 +376,10 @@ func (t *theftRun) manualSteps(isFinished bool) []string {
 	}
 	if t.server == nil {
 		steps = append(steps, "If the laptop could log in to the server, or had its keys or a backup, run this again with --server USER@HOST.")
-	} else if isFinished {
+	} else {
+		steps = append(steps, "If the laptop had any other login to the server, such as a provider's key, remove it, and run: fleet setup USER@HOST --new-keys")
+	}
+	if t.server != nil && isFinished {
 		steps = append(steps, t.server.ManualSteps(t.record)...)
 	}
 
@@ -379,6 +397,9 @@ func (t *theftRun) manualSteps(isFinished bool) []string {
 			add = append(add, "--admin")
 		}
 		steps = append(steps, "Add a new laptop: "+command.Quote(add...))
+	} else {
+		steps = append(steps, theft.Member+" is still a member. If another of their keys is stolen too, run this with --key; fleet team status lists them.",
+			"Revoke the tokens, invitations and unused admissions that "+theft.Member+" had before: fleet token ls; fleet person ls; fleet ls --presence never")
 	}
 
 	since := theft.Since.UTC().Format(time.RFC3339)

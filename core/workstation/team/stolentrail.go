@@ -31,7 +31,7 @@ type Trail struct {
 	formerRole map[string]string    // by user
 	tokens     map[string]bool
 
-	// OthersInvited names the users who appeared after the theft without a stolen key. Their invitation may have been on the laptop.
+	// OthersInvited names the users who appeared or got a key after the theft, without a stolen key. Their invitation may have been on the laptop.
 	OthersInvited []string
 }
 
@@ -78,6 +78,8 @@ func (t *Trail) Add(e wire.AuditEntry) {
 	case "person.key_add":
 		if key := (wire.PersonKey{Fingerprint: e.Detail["key"]}); isThiefs && !t.isAccepted(key) {
 			t.isStolen[key.Fingerprint] = true
+		} else if !isThiefs && e.Detail["invited_by"] != "" && !slices.Contains(t.OthersInvited, name) {
+			t.OthersInvited = append(t.OthersInvited, name)
 		}
 	case "token.create":
 		t.tokens[name] = isThiefs

@@ -27,6 +27,7 @@ func TestTrailFindsWhatThiefGranted(t *testing.T) { // R63
 		{"an invitation from before the theft", "-5 dana invite new signed_by=STOLEN; 2 new create new invited_by=dana", "check new"},
 		{"a colleague's invitation", "1 dana invite new signed_by=STOLEN; 2 mo invite new login_key=MO; 3 new create new invited_by=mo", "check new"},
 		{"a user whom a colleague unlocked", "1 dana create new login_key=STOLEN; 2 mo unlock new signed_by=MO", ""},
+		{"an earlier invitation for an existing user", "2 mo key_add mo key=EXTRA invited_by=dana", "check mo"},
 		{"an unlocked user", "1 dana unlock new signed_by=STOLEN", "lock new"},
 		{"an open invitation", "1 dana invite later signed_by=STOLEN", "uninvite later"},
 		{"a key in another account, and its token",

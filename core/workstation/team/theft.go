@@ -36,6 +36,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 	}
 
 	theft := &planehost.Theft{Member: r.MemberName, Since: r.StolenAt, Keys: append(keys, r.AlreadyRemovedKeys(v)...)}
+	theft.HasNoHistory = len(keys) == 0 // an earlier removal has kept their changes
 	if member := v.MemberList.Member(r.MemberName); member != nil {
 		theft.WasAdmin = member.Admin
 	}
@@ -104,6 +105,10 @@ func IsSameTheft(v *teamdir.View, record *planehost.KeyChange, r Removal) bool {
 	if record == nil || record.Theft == nil || record.Theft.Member != r.MemberName {
 		return false
 	}
+
 	isNew := func(key string) bool { return !slices.Contains(record.Theft.Keys, key) }
-	return (!record.IsFinished && r.Fingerprint == "") || !slices.ContainsFunc(r.keysToRemove(v), isNew)
+	if r.Fingerprint != "" {
+		return !isNew(r.Fingerprint)
+	}
+	return !record.IsFinished || !slices.ContainsFunc(append(r.keysToRemove(v), r.AlreadyRemovedKeys(v)...), isNew)
 }

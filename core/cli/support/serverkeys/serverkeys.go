@@ -44,6 +44,7 @@ type Server struct {
 
 	env                                  *installenv.Env
 	stateDir, planed, planeURL, depotURL string
+	uninvited                            []string // lines for ManualSteps
 }
 
 // Connect logs in to the user's account, and a second time for root's commands.
@@ -310,7 +311,13 @@ func (s *Server) writeInvitations(ctx context.Context, r *planehost.KeyChange) e
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
-			if err := s.env.RunFleetQuietly(ctx, "team", "add", member.Name, "--invite", file); err != nil && !localstate.Exists(file) {
+
+			err := s.env.RunFleetQuietly(ctx, "team", "add", member.Name, "--invite", file)
+			switch {
+			case err == nil, localstate.Exists(file):
+			case fault.Of(err).ExitStatus == fault.Refused: // a locked user must not cut off the others
+				s.uninvited = append(s.uninvited, member.Name+" got no invitation: "+err.Error())
+			default:
 				return err
 			}
 		}
@@ -321,6 +328,7 @@ func (s *Server) writeInvitations(ctx context.Context, r *planehost.KeyChange) e
 // ManualSteps returns what the user must do after ReplaceKeys.
 func (s *Server) ManualSteps(r *planehost.KeyChange) (steps []string) {
 	dir := s.KeysDir(r)
+	steps = slices.Clone(s.uninvited)
 	if localstate.Exists(filepath.Join(dir, "root.key")) {
 		steps = append(steps, "Copy the new keys in "+dir+" into your password manager.")
 	}
