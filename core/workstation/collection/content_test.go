@@ -173,3 +173,13 @@ func TestPrivateDirectoriesStayPrivate(t *testing.T) { // R62
 	s.collect()
 	wantModes("drwxr-xr-x drwxrwxr-x drwxr-x---")
 }
+
+func TestLinkIsNamedOnceIfItReplacesSomething(t *testing.T) {
+	s := newSite(t)
+	s.shell("mkdir camera; touch camera/1; ln -s camera latest")
+	first := s.collect().Warnings
+	s.shell("mv camera ../usb; ln -s ../usb camera")
+	if got := s.collect().Warnings; len(first) != 0 || len(got) != 1 || !strings.HasSuffix(got[0], `["moor/data/camera"]`) || len(s.collect().Warnings) != 0 {
+		t.Errorf("got the warnings %q and %q", first, got)
+	}
+}
