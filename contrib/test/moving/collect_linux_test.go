@@ -17,7 +17,7 @@ import (
 )
 
 // BenchmarkCollectBytes compares a machine's IP bytes to and from the plane and the depot during fleet run --only-new with the bytes
-// of rsync -az in both directions. A day brings 24 files and 20 kB more in a log of 2 MB.
+// of rsync -az in both directions. A day brings 24 files and 20 kB more in a log of 2 MB. A night of rotation renames 14 logs of 440 kB.
 func BenchmarkCollectBytes(b *testing.B) {
 	for _, count := range []int{1000, 10_000} {
 		b.Run(fmt.Sprint(count), func(b *testing.B) { compareCollectWithRsync(b, count) })
@@ -66,13 +66,16 @@ func compareCollectWithRsync(b *testing.B, count int) {
 		}
 		appendReadings("log.csv", to, logLines)
 	}
-	report := func(row string) {
+	source := "/data"
+	report := func(row string) (fleet, rsync float64) {
 		before := toPlane.total() + toDepot.total()
-		w.must("fleet", "run", "-qn", "box", "--fetch", w.root+"/data", "--to", w.root+"/copy", "--only-new")
-		b.ReportMetric(float64(toPlane.total()+toDepot.total()-before), row+"-B")
-		stats := w.must("/usr/bin/env", "rsync", "-az", "--no-whole-file", "--no-human-readable", "--stats", w.root+"/data", w.root+"/rsync")
+		w.must("fleet", "run", "-qn", "box", "--fetch", w.root+source, "--to", w.root+"/copy", "--only-new")
+		fleet = float64(toPlane.total() + toDepot.total() - before)
+		b.ReportMetric(fleet, row+"-B")
+		stats := w.must("/usr/bin/env", "rsync", "-az", "--no-whole-file", "--no-human-readable", "--stats", w.root+source, w.root+"/rsync")
 		b.ReportMetric(rsyncBytes(stats), row+"-rsync-B")
-		w.must("/usr/bin/env", "diff", "-r", w.root+"/data", w.root+"/copy/box/data")
+		w.must("/usr/bin/env", "diff", "-r", w.root+source, w.root+"/copy/box"+source)
+		return fleet, rsyncBytes(stats)
 	}
 
 	addHours(1, count, 91_000)
@@ -80,6 +83,20 @@ func compareCollectWithRsync(b *testing.B, count int) {
 	report("idle")
 	addHours(count, count+24, 910)
 	report("day")
+
+	source = "/logs"
+	os.Mkdir(w.root+source, 0o755)
+	writeText(b, w.root+"/rotate.conf", w.root+"/logs/pump.log {\nrotate 14\ncompress\ndelaycompress\ncreate\n}\n")
+	for day := range 15 {
+		if day == 14 {
+			report("logs")
+		}
+		appendReadings("../logs/pump.log", 24*day, 20_000)
+		w.must("/usr/sbin/logrotate", "-f", "-s", w.root+"/rotated", w.root+"/rotate.conf")
+	}
+	if fleet, rsync := report("rotation"); fleet > rsync/2 {
+		b.Errorf("a night of rotation cost %.0f bytes, and %.0f with rsync", fleet, rsync)
+	}
 	b.ReportMetric(0, "ns/op")
 }
 

@@ -49,9 +49,10 @@ func TestHashOfHeldFileNeverChanges(t *testing.T) {
 		t.Error("the file is not found")
 	}
 
-	// printf 'salt 3 -5.000000007 data/a' | sha256sum
-	hash, _ = hex.DecodeString("72cd8d5e847085f6")
-	if held := (HeldFiles{Salt: "salt", Hashes: hash, ByContent: true}); !held.Has(HeldFile{"data/a", 3, FileTime{-5, 7, true}}) {
-		t.Error("the file is not found by its exact time")
+	// The start of the hash of 'salt 3 -5 7 true ', and then of 'salt 3 -5 7 true data/a'.
+	hash, _ = hex.DecodeString("016f5cb0c6519a4c")
+	held := HeldFiles{Salt: "salt", Hashes: hash, ByContent: true}
+	if !held.Has(HeldFile{"data/a", 3, FileTime{-5, 7, true}}) || held.CountAlike(HeldFile{"data/b", 3, FileTime{-5, 7, true}}) != 1 {
+		t.Error("the file is not found by content")
 	}
 }

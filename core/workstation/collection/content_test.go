@@ -39,10 +39,59 @@ func (s *site) shell(script string) string {
 	return string(out)
 }
 
+func (s *site) wantSameAsDevice() {
+	s.t.Helper()
+	s.shell("diff -r . " + s.path("moor/data"))
+}
+
 func need(t *testing.T, program string) {
 	if exec.Command("sh", "-c", "PATH=$PATH:/usr/sbin; command -v "+program).Run() != nil {
 		t.Skipf("%s is not installed; see contrib/setup.sh", program)
 	}
+}
+
+func TestRotatedLogsTravelAndAreStoredOnce(t *testing.T) { // R62
+	need(t, "logrotate")
+	for _, mode := range []string{"create", "copytruncate", "create\ndateext\ndateformat -DAY", "create\ncompress\ndelaycompress"} {
+		t.Run(mode, func(t *testing.T) {
+			s := newSite(t)
+			var former []string
+			for day := range 5 {
+				s.shell(fmt.Sprintf("seq %d0000 %[1]d2000 >>log", day+1))
+				s.collect()
+				config := s.device + "/log {\nrotate 9\n" + strings.ReplaceAll(mode, "DAY", fmt.Sprint(day)) + "\n}\n"
+				must(t, os.WriteFile(s.device+".conf", []byte(config), 0o600))
+				s.shell("echo late >>log; logrotate -f -s ../state ../data.conf")
+
+				want := int64(len("late\n"))
+				if packed, err := os.Stat(s.device + "/log.2.gz"); err == nil {
+					want += packed.Size()
+					former = append(former, s.files("moor/data")["log.1"]) // it now exists only compressed
+				}
+				if got := s.collect(); got.Bytes != want || got.HasMore {
+					t.Errorf("day %d: got %d bytes, want %d", day, got.Bytes, want)
+				}
+				s.wantSameAsDevice()
+			}
+			s.wantKept(former...)
+		})
+	}
+}
+
+func TestRenamesAndCopies(t *testing.T) { // R62
+	s := newSite(t)
+	s.shell("seq 300 >a; seq 400 >b; seq 500 >c; echo 1 >small")
+	s.collect()
+
+	s.shell("mv a x; mv b a; mv x b; mv c d; echo 2 >>small; mv small small.1; echo 3 >small")
+	archive := s.pack(filearchive.MaxBytes)
+	if got := s.save(archive).Bytes; got != 6 || s.save(archive).HasMore {
+		t.Errorf("%d bytes travelled, or the archive cannot be saved twice", got)
+	}
+	s.shell("cp -p d c; cp d e")
+	s.collect()
+	s.wantSameAsDevice()
+	s.wantKept()
 }
 
 func TestFilesOfOneSizeAndTimeAreToldApart(t *testing.T) { // R62
@@ -53,6 +102,7 @@ func TestFilesOfOneSizeAndTimeAreToldApart(t *testing.T) { // R62
 	}{
 		{"same second", "b=5.2", false, 1},
 		{"same second without an index", "b=5.2", true, 2},
+		{"same time and a new name", "b=5.1; rm a; name=b", false, 2},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := newSite(t)
@@ -84,7 +134,8 @@ func TestExistingCollectionIsNotFetchedAgain(t *testing.T) {
 	}
 
 	s.level = wire.LevelContent
-	if got := s.collect(); got.Bytes != 0 || got.HasMore || s.collect().FileCount != 0 {
+	s.shell("mv b c")
+	if got := s.collect(); got.Bytes != 0 || got.HasMore || s.collect().FileCount != 0 || len(s.files("moor")) != 3 {
 		t.Errorf("got %+v, want only hashes, once", got)
 	}
 }
@@ -125,6 +176,7 @@ func TestDatabaseAndCompanionsChangeTogether(t *testing.T) { // R62
 		s.shell("touch m.db") // the companions are confirmed
 		s.collect()
 		wantRows(s, "1")
+		s.wantKept()
 
 		s.shell(open)
 		late := s.pack(filearchive.MaxBytes)

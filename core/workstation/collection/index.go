@@ -100,3 +100,31 @@ func (c *Collection) digest(name string) (wire.FileStart, error) {
 	size, err := io.Copy(digest, file)
 	return wire.FileStart{Size: size, SHA256: digest.Sum(nil)}, err
 }
+
+// finder returns a function that names a file with some content, or "". It searches the machine's files, parts and former
+// content as they are at its first call, except for those below "except". Callers verify the content that they rely on.
+func (x *index) finder(except string) func(wire.FileStart) string {
+	var bySize map[int64][]string
+	byHash := map[string]string{}
+	return func(want wire.FileStart) string {
+		if bySize == nil {
+			bySize = map[int64][]string{}
+			dir := x.Machines[x.id].Dir
+			for _, top := range []string{dir, path.Join(partialDir, x.id), path.Join(replacedDir, dir)} {
+				x.eachFile(top, func(name string, info fs.FileInfo) {
+					if !strings.HasPrefix(name, except+"/") {
+						bySize[info.Size()] = append(bySize[info.Size()], name)
+					}
+				})
+			}
+		}
+		for byHash[string(want.SHA256)] == "" && len(bySize[want.Size]) > 0 {
+			name := bySize[want.Size][0]
+			bySize[want.Size] = bySize[want.Size][1:]
+			if e, err := x.content(name); err == nil {
+				byHash[string(e.SHA256)] = name
+			}
+		}
+		return byHash[string(want.SHA256)]
+	}
+}
