@@ -63,7 +63,7 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 func TestEveryOrderFieldIsJudged(t *testing.T) {
 	judged := []string{"Schema", "ID", "Machine", "Audience", "Recipient", "Argv", "Env", "Input", "Workspace", "Dir", "TimeoutS", "Replaces",
 		"Alone", "Script", "InTurn", "Repair", "NotBefore", "Window", "Depot", "SignedAt", "ExpiresAt", "DepotGrant", "Readers", "Files", "Fetch",
-		"Phases", "Verify", "Undo", "WithinS", "SoakS", "Reboot", "Relay", "Release", "Each", "GuardFiles", "Held"}
+		"Phases", "Verify", "Undo", "WithinS", "SoakS", "Reboot", "Relay", "Release", "Each", "GuardFiles", "Held", "Exclude"}
 	for _, document := range []reflect.Type{reflect.TypeFor[wire.Order](), reflect.TypeFor[wire.OrderDepot](), reflect.TypeFor[wire.OrderPhases]()} {
 		for i := range document.NumField() {
 			if name := document.Field(i).Name; !slices.Contains(judged, name) {

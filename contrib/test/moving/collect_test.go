@@ -176,6 +176,9 @@ func TestCollectingWorksWithPreviousRelease(t *testing.T) {
 			collect := []string{"run", "box", "--fetch", "/etc/passwd", "--to", w.root + "/copy", "--only-new"}
 			w.must("fleet", collect...)
 			w.fails(0, "for 0 files", collect...)
+			if tc.name == "agent" {
+				w.fails(3, "the agent of box is too old", append(collect, "--exclude", "x")...)
+			}
 		})
 	}
 }
@@ -187,10 +190,10 @@ func TestCollectingRunsCommandAndKeepsSourcesApart(t *testing.T) { // R62
 		return append([]string{"run", "-qn", "moor", "--fetch", w.root + source, "--to", w.root + "/copy", "--only-new"}, more...)
 	}
 
-	t.Log("a command makes a snapshot")
+	t.Log("a command makes a snapshot, and patterns leave files out")
 	w.must("/usr/bin/env", "sqlite3", w.root+"/live.db", "create table t(n); insert into t values (42)")
-	w.must("/usr/bin/env", "sh", "-ec", "cd "+w.root+"; mkdir -p blog/data; echo blog >blog/data/log")
-	w.must("fleet", collect("/data", "--", "sqlite3", w.root+"/live.db", ".backup "+w.root+"/data/m.db")...)
+	w.must("/usr/bin/env", "sh", "-ec", "cd "+w.root+"; mkdir -p data/cache blog/data; touch data/a.tmp data/cache/b; echo blog >blog/data/log")
+	w.must("fleet", collect("/data", "--exclude", "*.tmp", "--exclude", "cache/", "--", "sqlite3", w.root+"/live.db", ".backup "+w.root+"/data/m.db")...)
 	w.wantText(w.must("/usr/bin/env", "sqlite3", w.root+"/copy/moor/data/m.db", "select n from t"), "42")
 	if got := must(filepath.Glob(w.root + "/copy/moor/data/*")); len(got) != 1 {
 		t.Errorf("got %q, want only the snapshot", got)

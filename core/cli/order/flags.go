@@ -25,6 +25,7 @@ type orderOptions struct {
 	scriptFile              string
 	scriptSet               bool
 	sendPaths, fetchPaths   []string
+	exclude                 []string
 	perMachineFiles         perMachineFileOptions
 	alone, repair           bool
 	workDir                 reach.WorkDirFlags
@@ -56,6 +57,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		command.Flags{
 			command.Strings(&o.sendPaths, "file", "send the local file or directory `PATH` to the machine through the depot"),
 			o.fetchFlag(),
+			command.Strings(&o.exclude, "exclude", "do not fetch files that match `PATTERN`, as in rsync"),
 		}.With(o.perMachineFiles.flags()...).InHelpSection("files"),
 		o.phases.flags().InHelpSection("verification"),
 		o.pacing.Flags().InHelpSection("pacing"),
@@ -86,10 +88,15 @@ func (o *orderOptions) check() error {
 		return fault.Usagef("--file and --fetch need a path")
 	case len(o.fetchPaths) > wire.MaxOrderFetch:
 		return fault.Usagef("too many paths for --fetch: %d (limit %d)", len(o.fetchPaths), wire.MaxOrderFetch)
+	case len(o.exclude) > 0 && len(o.fetchPaths) == 0:
+		return fault.Usagef("--exclude needs --fetch; to leave out machines, use --except")
 	case o.repair && o.alone:
 		return fault.Usagef("cannot use --repair with --alone")
 	}
 
+	if err := wire.Excludes(o.exclude).Check(); err != nil {
+		return fault.Usagef("%w", err)
+	}
 	if err := o.phases.check(o.repair); err != nil {
 		return err
 	}
@@ -106,6 +113,7 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 		Workspace: o.workDir.Workspace,
 		Dir:       o.workDir.Dir,
 		Replaces:  o.replacesKey,
+		Exclude:   o.exclude,
 		RunAlone:  o.alone,
 		IsRepair:  o.repair,
 		TimeoutS:  ceilSeconds(o.commandTimeout),

@@ -34,7 +34,7 @@ func DatabaseOf(name string) string {
 
 // sibling returns the file whose name differs from f's only in its end, if it is to be packed.
 func (p *Packer) sibling(f source, name string) (_ source, found bool) {
-	if !strings.Contains(name, "/") { // the neighbors of a fetched path were not asked for
+	if !strings.Contains(name, "/") || p.Exclude.Match(name, false) { // the neighbors of a fetched path were not asked for
 		return f, false
 	}
 	f.path = f.path[:strings.LastIndex(f.path, "/")] + name[strings.LastIndex(name, "/"):]

@@ -121,7 +121,7 @@ func OnlyFetches(o *wire.Order) bool {
 }
 
 // checkFetchAllowed judges the paths as texts. The machine judges the symlinks in them when it opens the files.
-// Any key may set OrderDepot.Held, which is compared only with files that were opened that way.
+// Any key may set OrderDepot.Held, which is compared only with files that were opened that way, and OrderDepot.Exclude.
 func checkFetchAllowed(limits *wire.SignerLimits, o *wire.Order) error {
 	if !fetchesFiles(o) {
 		return nil

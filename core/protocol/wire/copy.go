@@ -92,6 +92,8 @@ type TreeRequest struct {
 	ApplyUmask bool `json:"apply_umask,omitempty"`
 	// SumAlgorithm must be TreeSumXXH64.
 	SumAlgorithm string `json:"sum,omitempty"`
+	// Exclude is only for a sending agent.
+	Exclude Excludes `json:"exclude,omitempty"`
 	// SourceGroup is required by TreeGrouped.
 	SourceGroup *TreeGroup `json:"group,omitempty"`
 }

@@ -14,7 +14,7 @@ const (
 	LevelUnstated Level = iota
 	// LevelStated is the first level that programs send.
 	LevelStated
-	// LevelContent is the level of the release after 0.1.0-3752. Its agents know HeldFiles.ByContent.
+	// LevelContent is the level of the release after 0.1.0-3752. Its agents know Excludes and HeldFiles.ByContent.
 	LevelContent
 
 	// CurrentLevel is the level of this program.

@@ -235,3 +235,17 @@ func TestLinkIsNamedOnceIfItReplacesSomething(t *testing.T) {
 		t.Errorf("got the warnings %q and %q", first, got)
 	}
 }
+
+func TestSparseFileKeepsItsHoles(t *testing.T) {
+	s := newSite(t)
+	for _, script := range []string{"dd if=/dev/null of=disk bs=1024 seek=4096", "echo x >>disk; dd if=/dev/null of=disk bs=1024 seek=8192"} {
+		s.shell(script)
+		s.collect()
+		s.wantSameAsDevice()
+		info, err := s.root.Lstat("moor/data/disk")
+		must(t, err)
+		if blocks := info.Sys().(*syscall.Stat_t).Blocks; blocks > 1000 {
+			t.Errorf("the file takes %d blocks", blocks)
+		}
+	}
+}

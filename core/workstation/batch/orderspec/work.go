@@ -30,9 +30,10 @@ type Work struct {
 	NotBefore time.Time        `json:"not_before,omitzero"`
 	Window    wire.DailyWindow `json:"window,omitzero"`
 	// Files has the names of the files of --file, and FilesSHA256 the digest of their archive once it is uploaded.
-	Files       []FileName   `json:"files,omitempty"`
-	FilesSHA256 string       `json:"files_sha256,omitempty"`
-	FetchPaths  []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
+	Files       []FileName    `json:"files,omitempty"`
+	FilesSHA256 string        `json:"files_sha256,omitempty"`
+	FetchPaths  []wire.Exact  `json:"fetch,omitempty"` // see wire.OrderDepot
+	Exclude     wire.Excludes `json:"exclude,omitempty"`
 	// Phases holds the verify, undo and reboot steps. An older fleet rejects a record with this unknown field, which is
 	// intended: it would otherwise retry the change without its undo.
 	Phases *wire.OrderPhases `json:"phases,omitempty"`
@@ -114,7 +115,7 @@ func (w *Work) SampleOrder(env map[string]wire.Exact, input []byte, now time.Tim
 		o.Each = &wire.PerMachineFile{Name: w.EachName}
 	}
 	if w.SendsOrFetchesFiles() {
-		o.Depot = &wire.OrderDepot{Fetch: w.FetchPaths}
+		o.Depot = &wire.OrderDepot{Fetch: w.FetchPaths, Exclude: w.Exclude}
 	}
 	if len(w.Files) > 0 {
 		o.Depot.Files = &wire.OrderFiles{ArchiveSHA256: w.FilesSHA256}

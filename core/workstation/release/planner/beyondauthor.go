@@ -71,6 +71,9 @@ func republishStep(r *history.Release, v *history.Revision, targets []string) re
 	for _, fetched := range work.FetchPaths {
 		run = append(run, "--fetch", string(fetched))
 	}
+	for _, pattern := range work.Exclude {
+		run = append(run, "--exclude", pattern)
+	}
 	addIf(work.Workspace != "", "--workspace", work.Workspace)
 	addIf(work.Dir != "", "--dir", work.Dir)
 	addIf(work.RunAlone, "--alone")
