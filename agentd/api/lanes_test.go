@@ -64,7 +64,7 @@ func TestAgentLimitsLanesOfAllStreams(t *testing.T) {
 	a := newScopeTest(t)
 	client := a.serveWithListener()
 
-	for range maxLanes / lanesEach {
+	for range maxAgentLanes / lanesEach {
 		id := rand.Text()
 		client.get(a.all, wire.PathIdentity, wire.HeaderLanes+": "+id+"\r\n")
 

@@ -41,8 +41,8 @@ func IsFurtherLogin(ctx context.Context) bool {
 }
 
 const (
-	// maxLanes limits the lanes and watches of all streams. Each lane can hold a window of 2 MiB.
-	maxLanes = 64
+	// maxMuxLanes limits the lanes and watches of all streams. Each lane can hold a window of 2 MiB.
+	maxMuxLanes = 64
 	// maxLaneConns limits the further connections to one destination.
 	maxLaneConns = 4
 	// minRoundTripForConns is the round trip from which one TCP connection carries less than the processors can.
@@ -134,7 +134,7 @@ func (s *Server) acquireLaneConn(ctx context.Context, a *requester) (*sharedConn
 		a.mayLogInAgain = true
 	}
 
-	if s.openLanes.Add(1) > maxLanes {
+	if s.openLanes.Add(1) > maxMuxLanes {
 		s.openLanes.Add(-1)
 		return nil, errNoLane
 	}

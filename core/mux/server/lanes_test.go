@@ -195,7 +195,7 @@ func TestMuxLimitsLanes(t *testing.T) {
 	s := newLaneServer(t, conn, nil)
 
 	var release func()
-	for range maxLanes {
+	for range maxMuxLanes {
 		var err error
 		if release, err = s.lane(t, 0); err != nil {
 			t.Fatal(err)

@@ -39,7 +39,7 @@ const (
 	spreadRetryDelay = 35 * time.Second
 )
 
-// steps are tried in this order, until the stream has maxLanes or maxSets.
+// steps are tried in this order, until the stream has maxLanesPerSet or maxSets.
 var steps = []step{
 	{speed{}, []int{0, 0, 0, 0}},
 	// A default TCP send buffer carries about 1.4 windows, in bursts at the link's speed. If the link is not much faster than that,
@@ -160,7 +160,7 @@ func (c *Conn) growIfFast(now speed) {
 			g.wire.toSkip = settlingWindows
 			g.hasOwnLanes = g.hasOwnLanes || connections != nil
 		}
-		isFull := len(c.sets) > maxSets || len(c.sets[len(c.sets)-1]) == maxLanes
+		isFull := len(c.sets) > maxSets || len(c.sets[len(c.sets)-1]) == maxLanesPerSet
 		g.isBusy = c.isInDoubt || errors.Is(err, ErrRefused) || isFull
 	}()
 }
