@@ -19,9 +19,6 @@ const StatusFreed = http.StatusGone
 // removeTimeout allows for deleting MaxStoredArchiveBytes bytes from a slow disk.
 const removeTimeout = time.Minute
 
-// ErrCannotFreeOutput means that the built-in depot cannot delete output.
-var ErrCannotFreeOutput = errors.New("depotd is too old to free output; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
-
 // FetchedFilesRemover deletes fetched files and output from the built-in depot. It is safe for concurrent use.
 type FetchedFilesRemover struct {
 	client      *Client
@@ -42,11 +39,7 @@ func (r FetchedFilesRemover) Remove(ctx context.Context, slot Slot) (freedBytes 
 
 // RemoveWithOutput deletes a slot's fetched files and its output. It is safe to repeat.
 func (r FetchedFilesRemover) RemoveWithOutput(ctx context.Context, slot Slot) (freedBytes int64, err error) {
-	freedBytes, err = r.remove(ctx, PathOutputs, slot)
-	if isNotFound(err) || HasStatus(err, http.StatusMethodNotAllowed) {
-		err = ErrCannotFreeOutput
-	}
-	return freedBytes, err
+	return r.remove(ctx, PathOutputs, slot)
 }
 
 func (r FetchedFilesRemover) remove(ctx context.Context, pathPrefix string, slot Slot) (freedBytes int64, err error) {

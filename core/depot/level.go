@@ -8,16 +8,16 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// ErrTooOld means that depotd is older than the previous release. Such a depot states neither its level nor its version, and
-// the previous release does not either, so it is recognized only when it does not know a request.
+// ErrTooOld means that depotd states no level, and has refused a request that it may not know.
 var ErrTooOld = errors.New("depotd is too old for this fleet; upgrade the server with fleet setup USER@HOST --upgrade, or its fleet-plane package")
 
 // newRefusal returns the error for a response that is not a success.
 func newRefusal(path string, response *http.Response, body []byte) *Refusal {
 	r := &Refusal{Status: response.StatusCode, Text: refusalReason(string(body))}
-	isUnknownRoute := r.Status == http.StatusNotFound && r.Text == "404 page not found" // the text of http.ServeMux
-	isBuiltIn := strings.HasPrefix(path, "/v1/")
-	r.isTooOld = isUnknownRoute && isBuiltIn && response.Header.Get(wire.HeaderLevel) == ""
+	isUnknown := r.Status == http.StatusNotFound || r.Status == http.StatusMethodNotAllowed
+	// A bucket's prefix can be v1 too, but its errors are XML.
+	isBuiltIn := strings.HasPrefix(path, "/v1/") && strings.HasPrefix(response.Header.Get("Content-Type"), "text/plain")
+	r.isTooOld = isUnknown && isBuiltIn && wire.ParseLevel(response.Header.Get(wire.HeaderLevel)).IsTooOld()
 	return r
 }
 

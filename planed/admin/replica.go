@@ -15,11 +15,9 @@ type Replica struct {
 	State   string `json:"state"`
 	Version string `json:"version"`
 	// Level is the replica's protocol level.
-	Level wire.Level `json:"level,omitempty"`
-	// Features is the replica's wire.PlaneFeatures. A replica of 0.1.0-3559 turns off each feature that is missing here.
-	Features   []string  `json:"features,omitempty"`
-	StartedAt  wire.Time `json:"started_at"`
-	ReportedAt wire.Time `json:"reported_at"`
+	Level      wire.Level `json:"level,omitempty"`
+	StartedAt  wire.Time  `json:"started_at"`
+	ReportedAt wire.Time  `json:"reported_at"`
 	// AcceptsVersions maps each kind of material, such as "gate", to the versions that the replica accepts.
 	AcceptsVersions map[string][]int64 `json:"accepts"`
 	// WaitingFor describes each thing that the replica is waiting for, such as the database or its audit sink.

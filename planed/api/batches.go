@@ -278,8 +278,11 @@ func (a *API) getMachineOrderSupport(c *call, req wire.OrderSupportRequest) erro
 		}
 	}
 
-	lacking := map[string][]string{}
-	out := wire.OrderSupport{MachinesByUTCOffset: map[string][]string{}, MachinesByLevel: map[wire.Level][]string{}}
+	out := wire.OrderSupport{MachinesByUTCOffset: map[string][]string{}, MachinesByLevel: map[wire.Level][]string{},
+		OlderAgentMachines: []string{}, WithoutDepotPuts: []string{}, WithoutReleases: []string{}}
+	lacking := map[string]*[]string{
+		wire.FeatureBatches: &out.OlderAgentMachines, wire.FeatureDepotPuts: &out.WithoutDepotPuts, wire.FeatureReleases: &out.WithoutReleases,
+	}
 	for part := range slices.Chunk(req.MachineIDs, ordersPageSize) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
@@ -297,16 +300,12 @@ func (a *API) getMachineOrderSupport(c *call, req wire.OrderSupportRequest) erro
 			if r := rows[id]; r != nil && r.Reported.IsTooOld() {
 				out.TooOldMachines = append(out.TooOldMachines, id)
 			}
-			for _, feature := range wire.OrderFeatures {
+			for feature, ids := range lacking {
 				if r := rows[id]; r == nil || !slices.Contains(r.Reported.FeatureAnswers, feature) {
-					lacking[feature] = append(lacking[feature], id)
+					*ids = append(*ids, id)
 				}
 			}
 		}
-	}
-
-	for _, feature := range wire.OrderFeatures {
-		out.SetMachinesWithout(feature, lacking[feature])
 	}
 
 	return c.respond(out)

@@ -19,9 +19,6 @@ func (a *API) getReleaseReport(c *call) error {
 
 	report := wire.ReleaseReport{Latest: order.LatestKnownVersions(found.Releases, found.LatestOrders, now), Machines: []wire.ReleaseMachine{}}
 	report.GoodPromotions = order.Promotions(found.Releases)
-	report.SupportsRings = true // the fleet of 0.1.0-3559 reads these three flags
-	report.SupportsOrderBases = true
-	report.SupportsMachineSwaps = true
 	report.VersionsLeftFailing = found.LeftFailing
 
 	orders := map[string][]*order.Order{}

@@ -71,7 +71,7 @@ func App(version string) *command.App {
 				Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
 				Run: func(_ context.Context, c *command.Call) error {
 					if c.WantsJSON() {
-						return c.PrintJSON(wire.Version{Schema: wire.SchemaVersion, Version: version, Level: wire.CurrentLevel, Features: wire.PlaneFeatures})
+						return c.PrintJSON(wire.Version{Schema: wire.SchemaVersion, Version: version, Level: wire.CurrentLevel})
 					}
 					_, err := c.Stdout.Printf("planed %s\n", version)
 					return err

@@ -125,8 +125,7 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-// A new feature of agents changes the value by itself.
-var bodyFormat = byte(17 + len(wire.AgentFeatures))
+const bodyFormat byte = 36
 
 func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t, now := &r.Reported, c.At.UTC()

@@ -54,14 +54,14 @@ type syncRound struct {
 	err  error
 }
 
-// RequireSupportedPeers returns an error if another replica that is serving is older than the previous release. Such a replica
+// RequireSupportedPeers returns an error if another replica that is serving is too old. Such a replica
 // would drop or misread this one's data. "name" is this replica's name: a report under it comes from the process that it replaces.
 func (m *Instance) RequireSupportedPeers(ctx context.Context, name string) error {
 	all, _, err := m.readReports(ctx)
 	for _, r := range all {
-		if r.Name != name && r.State == admin.ReplicaServing && wire.IsServerTooOld(r.Level, r.Version) {
+		if r.Name != name && r.State == admin.ReplicaServing && r.Level.IsTooOld() {
 			return fault.New(fault.Refused, tooold.CodePlane, "the replica %s has version %s, which is too old to run beside this planed", r.Name, r.Version).
-				WithHint("upgrade every replica to 0.1.0-3559 first, or stop all old replicas, and wait 30 seconds before you start this one")
+				WithHint("upgrade every replica to 0.1.0-3752 first, or stop all old replicas, and wait 30 seconds before you start this one")
 		}
 	}
 	return err
@@ -180,7 +180,6 @@ func processID(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.Starte
 func (m *Instance) ownReport(state string) admin.Replica {
 	me := m.BuildReport()
 	me.Level = wire.CurrentLevel
-	me.Features = wire.PlaneFeatures
 	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
 	m.mu.Lock()
 	defer m.mu.Unlock()

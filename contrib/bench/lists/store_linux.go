@@ -56,6 +56,7 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 
 	body := &wire.CheckBody{
 		BootID:             "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e",
+		Level:              wire.CurrentLevel,
 		AgentVersion:       "1.0.0",
 		OS:                 "linux",
 		Arch:               "amd64",

@@ -156,12 +156,12 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 	boot := rand.Text()
 	answers := []string{wire.RequestLogs}
 	if s.options.Orders != nil {
-		answers = append(answers, wire.FeatureBatches, wire.FeatureWeekdays) // fleet takes an agent without them for too old
+		answers = append(answers, wire.FeatureBatches)
 	}
 
 	loop := &checkin.Loop{Credentials: m.Store, Log: hclog.NewNullLogger(), BuildBody: func() wire.CheckBody {
 		return wire.CheckBody{BootID: boot, HostName: "box", AgentVersion: "1", OS: "linux", Arch: "amd64", FeatureAnswers: answers,
-			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
+			Level: wire.CurrentLevel, Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
 	}, Dial: func(pl credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 		return &counted{agent.NewWithTransport(&network{s: s}, pl, gate), s, m}, nil
 	}, MutualTLS: &checkin.MutualTLS{

@@ -82,12 +82,16 @@ var (
 	Thirteenth = All[12]
 	// Fourteenth adds first backups and restore marks.
 	Fourteenth = All[13]
+	// Fifteenth is the last release that states no level.
+	Fifteenth = All[14]
+	// Sixteenth adds levels.
+	Sixteenth = All[15]
 	// Latest is the only release whose fleet, planed and depotd must work beside the current ones.
 	Latest = All[len(All)-1]
 )
 
 // IsAgentTooOld reports whether the release's agent gets only what an upgrade needs.
-func (r Release) IsAgentTooOld() bool { return slices.Contains(Before(Fourteenth), r) }
+func (r Release) IsAgentTooOld() bool { return slices.Contains(Before(Sixteenth), r) }
 
 // Since returns oldest and all later releases. Tests use it for a feature that the earlier releases lack.
 func Since(oldest Release) []Release { return All[slices.Index(All, oldest):] }

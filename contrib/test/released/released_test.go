@@ -195,8 +195,9 @@ func TestCommandsAndFlagsStay(t *testing.T) {
 		t.Errorf("the fixture has only %d JSON fields", len(old.Fields))
 	}
 
+	const removed = "fleet.plane-status/v1.replicas[].features" // see the changelog
 	for _, field := range old.Fields {
-		if _, found := slices.BinarySearch(now.Fields, field); !found {
+		if _, found := slices.BinarySearch(now.Fields, field); !found && !strings.HasPrefix(field, removed) {
 			t.Errorf("a JSON field is gone or has another type: %s", field)
 		}
 	}

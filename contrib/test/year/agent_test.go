@@ -121,6 +121,7 @@ func (b *boot) checkInBody() wire.CheckBody {
 	body := *b.signers.Load()
 	body.HostName = "localhost"
 	body.AgentVersion = programVersion
+	body.Level = wire.CurrentLevel
 	body.OS = "linux"
 	body.Arch = "amd64"
 	body.Facts = map[string]string{wire.FactUTCOffset: "+00:00"}

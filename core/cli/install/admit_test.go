@@ -65,6 +65,7 @@ func (p *joinPlane) getenv(name string) string {
 func (p *joinPlane) answer(pattern string, status int, document any) {
 	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		w.WriteHeader(status)
 		json.NewEncoder(w).Encode(document)
 	})

@@ -94,6 +94,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	var url string
 	say := func(w http.ResponseWriter, status int, v any) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		w.WriteHeader(status)
 		json.NewEncoder(w).Encode(v)
 	}

@@ -32,6 +32,7 @@ func TestShutdownIsNotTakenForUninstall(t *testing.T) {
 
 		plane := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 			json.NewEncoder(w).Encode(m)
 		}))
 		defer plane.Close()

@@ -63,6 +63,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		laptop: wire.Machine{ID: "m_" + strings.Repeat("a", 26), Name: "laptop"}, server: wire.Machine{ID: "m_" + strings.Repeat("b", 26), Name: "server"}}
 	answer := func(out http.ResponseWriter, v any) {
 		out.Header().Set("Content-Type", "application/json")
+		out.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		json.NewEncoder(out).Encode(v)
 	}
 
@@ -70,6 +71,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 	mux.HandleFunc("GET "+wire.PathMachines, func(out http.ResponseWriter, r *http.Request) {
 		if w.noRead {
 			out.Header().Set("Content-Type", "application/json")
+			out.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 			out.WriteHeader(http.StatusForbidden)
 			json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeForbidden}})
 			return
@@ -158,6 +160,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 
 func refuse(out http.ResponseWriter, status int, code string) {
 	out.Header().Set("Content-Type", "application/json")
+	out.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 	out.WriteHeader(status)
 	json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: code}})
 }

@@ -43,6 +43,7 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	answer := func(path string, v any) {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 			json.NewEncoder(w).Encode(v)
 		})
 	}

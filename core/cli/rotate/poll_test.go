@@ -21,6 +21,7 @@ func TestWaitIgnoresListThatPredatesRequest(t *testing.T) {
 
 	plane := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		json.NewEncoder(w).Encode(asked)
 	}))
 	defer plane.Close()

@@ -19,7 +19,7 @@ func batchPath(submitter, id string) string {
 type AgentSupport struct {
 	UTCOffset string // wire.FactUTCOffset, or ""
 	Level     wire.Level
-	IsTooOld  bool // see wire.IsAgentTooOld
+	IsTooOld  bool // see wire.Level.IsTooOld
 
 	PredatesBatches, LacksDepotPuts, LacksCompression bool
 }
@@ -51,8 +51,8 @@ func (c *Client) AgentSupport(ctx context.Context, machines []string) (map[strin
 		mark(answer.WithoutDepotPuts, func(a *AgentSupport) { a.LacksDepotPuts = true })
 		mark(answer.WithoutReleases, func(a *AgentSupport) { a.LacksCompression = true }) // both came in the same version
 
-		// The previous release's plane names no old agents, but the newest feature that it reports reveals most of them.
-		mark(answer.WithoutFeature[wire.FeatureWeekdays], func(a *AgentSupport) { a.IsTooOld = a.IsTooOld || !a.PredatesBatches })
+		// The plane of 0.1.0-3752 names only the oldest agents. A machine that has never checked in also states no level.
+		mark(answer.MachinesByLevel[wire.LevelUnstated], func(a *AgentSupport) { a.IsTooOld = !a.PredatesBatches })
 		mark(answer.TooOldMachines, func(a *AgentSupport) { a.IsTooOld = true })
 	}
 

@@ -103,7 +103,6 @@ type Client struct {
 	onTrustsReplacedRoot func()           // can be nil
 	rootsHeader          string           // the value of wire.HeaderRoots
 
-	levelGate        *levelGate      // can be nil
 	rollbackReceipts *receipt.Keeper // can be nil
 	loginRenewal     *LoginRenewal   // can be nil
 
@@ -150,7 +149,7 @@ func New(o Options) (*Client, error) {
 	})
 
 	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken,
-		sharesTransport: kept, levelGate: new(levelGate), rollbackReceipts: o.RollbackReceipts,
+		sharesTransport: kept, rollbackReceipts: o.RollbackReceipts,
 		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onTrustsReplacedRoot: o.OnTrustsReplacedRoot,
 		rootsHeader: strings.Join(cahint.ALPNForRoots(o.RootsPEM), " "),
 		http: &http.Client{
@@ -288,7 +287,7 @@ func (c *Client) sendOnce(ctx context.Context, method, path string, in any) (*ht
 		resp.Body = &gzipBody{ReadCloser: resp.Body}
 	}
 
-	if err := cmp.Or(c.requireSupportedPlane(ctx, resp, method, path), c.checkResponse(resp)); err != nil {
+	if err := cmp.Or(c.requireSupportedPlane(resp, method, path), c.checkResponse(resp)); err != nil {
 		resp.Body.Close()
 		return nil, err
 	}

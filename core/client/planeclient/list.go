@@ -145,13 +145,7 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 		if renamedAfter > 0 {
 			query.Set("renamed_after", strconv.FormatUint(renamedAfter, 10))
 		}
-		ahead.Go(func() {
-			page = c.fetchMachinePage(ctx, f, query, left)
-			if e := fault.Of(page.err); e != nil && e.ExitStatus == fault.Usage && query.Has("renamed_after") {
-				query.Del("renamed_after") // during an upgrade, a replica of the previous release refuses the parameter
-				page = c.fetchMachinePage(ctx, f, query, left)
-			}
-		})
+		ahead.Go(func() { page = c.fetchMachinePage(ctx, f, query, left) })
 		if err := each(current); err != nil {
 			return err
 		}

@@ -47,7 +47,7 @@ func (c *Client) SetRole(ctx context.Context, name, role string) (wire.PersonCha
 	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/role", wire.RoleRequest{Role: role})
 }
 
-// SetAccess gives a person a role and keys. The plane needs wire.FeatureAccess.
+// SetAccess gives a person a role and keys.
 func (c *Client) SetAccess(ctx context.Context, name string, r wire.AccessRequest) (wire.PersonChanged, error) {
 	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/access", r)
 }

@@ -26,6 +26,7 @@ func TestEndedSessionIsRenewedOnce(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			plane := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("Content-Type", "application/json")
+				w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 				if r.Header.Get("Authorization") != "Bearer "+tt.valid {
 					w.WriteHeader(http.StatusUnauthorized)
 					io.WriteString(w, `{"error":{"code":"unauthorized"}}`)

@@ -122,7 +122,8 @@ func TestListThatNeedsTooMuchMemoryIsRefused(t *testing.T) {
 type answering []byte
 
 func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
-	return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(a)), Request: r}, nil
+	header := http.Header{"Content-Type": {"application/json"}, wire.HeaderLevel: {wire.CurrentLevel.String()}}
+	return &http.Response{StatusCode: 200, Header: header, Body: io.NopCloser(bytes.NewReader(a)), Request: r}, nil
 }
 
 // FuzzRows checks that fetchRows() returns the same result as json.Unmarshal.

@@ -10,10 +10,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestOnlyDepotBeforePreviousReleaseIsTooOld(t *testing.T) {
+func TestOnlyDepotWithoutLevelIsTooOld(t *testing.T) {
 	server := newFixture(t).server
-	previous := http.NewServeMux() // it has the same routes, and states no level
-	server.addRoutes(previous)
+	bucket := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/xml")
+		w.WriteHeader(http.StatusNotFound)
+	})
 	withoutRoutes := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = "/v1/unknown"
 		server.routes().ServeHTTP(w, r)
@@ -26,7 +28,7 @@ func TestOnlyDepotBeforePreviousReleaseIsTooOld(t *testing.T) {
 	}{
 		{"this release", server.routes(), false},
 		{"an unknown route of this release", withoutRoutes, false},
-		{"the previous release", previous, false},
+		{"a bucket with the prefix v1", bucket, false},
 		{"an older release", http.NewServeMux(), true},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -84,7 +84,7 @@ type uploadDestination struct {
 // A destinationFunc authorizes a request for an upload, and returns its destination.
 type destinationFunc func(*http.Request) (uploadDestination, error)
 
-// uploadKeyFor returns where an object's unfinished upload is kept. See depot.HeaderParallelUploads.
+// uploadKeyFor returns where an object's unfinished upload is kept. Each object of depot.StreamFiles has its own.
 func uploadKeyFor(slot, object string) string {
 	if strings.HasPrefix(object, depot.StreamFiles+".") {
 		return slot + "." + object
@@ -157,7 +157,6 @@ func (s *Server) serveUploadOffset(w http.ResponseWriter, r *http.Request, locat
 	}
 
 	s.partialUploads.release(u, answer != depot.TextStored)
-	w.Header().Set(depot.HeaderParallelUploads, "1")
 	io.WriteString(w, answer)
 	return nil
 }

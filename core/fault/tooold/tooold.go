@@ -31,13 +31,13 @@ func Plane(what string) *fault.Error {
 		WithHint("ask the plane's operator to update planed on all replicas: install the new version, and run systemctl restart planed")
 }
 
-// UnsupportedAgent returns the error for a machine whose agent gets only what an upgrade needs (see wire.IsAgentTooOld).
+// UnsupportedAgent returns the error for a machine whose agent gets only what an upgrade needs (see wire.Level.IsTooOld).
 func UnsupportedAgent(machine string) *fault.Error {
 	return Agent(machine, "for this command").WithHint("fleet update %s --or-order", printable.ShellCommand(machine))
 }
 
-// Server returns the error for a planed or depotd that is older than the previous release. `name` says which one.
-func Server(name, version string) *fault.Error {
-	return fault.New(fault.Refused, CodePlane, "%s has version %s, which is too old for this fleet", name, printable.Line(version)).
+// UnsupportedPlane returns the error for a plane that is too old for any command (see wire.Level.IsTooOld).
+func UnsupportedPlane(url string) *fault.Error {
+	return fault.New(fault.Refused, CodePlane, "the plane %s is too old for this fleet", url).
 		WithHint("upgrade the server: fleet setup USER@HOST --upgrade")
 }

@@ -13,7 +13,6 @@ import (
 	"filippo.io/age"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/recoverykey"
 	"fleet.example/fleet/core/protocol/wire"
@@ -131,8 +130,6 @@ func awaitLatest(ctx context.Context, server Server, opts Options) (wire.BackupF
 	for isFirst := true; ; isFirst = false {
 		answer, err := askReplicas(server, func() (wire.BackupPiece, error) { return server.LatestBackup(ctx) })
 		switch {
-		case fault.CodeOf(err) == wire.CodeNotFound:
-			return wire.BackupFile{}, tooold.Plane("to send its backup").WithHint("upgrade the server: fleet setup USER@HOST --upgrade")
 		case err != nil:
 			return wire.BackupFile{}, err
 		case answer.Latest == nil:

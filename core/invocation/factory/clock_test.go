@@ -18,6 +18,7 @@ func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
 	for ahead, want := range map[time.Duration]string{0: wire.CodeLoginRequired, 48 * time.Hour: planeclient.CodeClockWrong} {
 		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 			w.Header().Set("Date", time.Now().Add(-ahead).UTC().Format(http.TimeFormat))
 			io.WriteString(w, "{}")
 		}))

@@ -44,7 +44,7 @@ func serveAgent(request xssh.NewChannel, machine string) {
 			return
 		}
 		r.Body.Close()
-		body, _ := json.Marshal(wire.Identity{MachineID: machine, ConfirmedRow: &wire.ConfirmedRecord{MachineID: machine}})
+		body, _ := json.Marshal(wire.Identity{Level: wire.CurrentLevel, MachineID: machine, ConfirmedRow: &wire.ConfirmedRecord{MachineID: machine}})
 		if r.URL.Path == wire.PathTokens {
 			body, _ = json.Marshal(wire.MintTokenAnswer{Token: "fa_new"})
 		}
@@ -107,7 +107,7 @@ func connToAgent(t *testing.T, machine string, wrap func(net.Conn) net.Conn) *ss
 
 func TestNewConnectionGivesTokenOnlyAfterMatch(t *testing.T) { // R5
 	for machine, want := range map[string]string{"m_1": "", "m_2": "row_mismatch"} {
-		token, _, err := agentAt(t, machine).clientToken(t.Context(), false)
+		token, _, err := agentAt(t, machine).clientToken(t.Context(), "", false)
 		if fault.CodeOf(err) != want || token.Empty() != (want != "") {
 			t.Errorf("%s: got %v, empty token %t; want code %q", machine, err, token.Empty(), want)
 		}
@@ -120,7 +120,7 @@ func TestMatchIsRepeatedAfterOneMinute(t *testing.T) { // R5
 		for round := range 2 {
 			g.token = secret.FromString("fa_old")
 			g.verifiedAt = time.Now().Add(-61 * time.Second)
-			if _, _, err := g.clientToken(t.Context(), false); err != nil {
+			if _, _, err := g.clientToken(t.Context(), "", false); err != nil {
 				t.Fatal(err)
 			}
 			g.server.wg.Wait()

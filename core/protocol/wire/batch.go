@@ -57,7 +57,7 @@ type Pacing struct {
 type BatchSubmission struct {
 	BatchID string `json:"id"` // see IsOrderID; each person has IDs of their own
 	// OriginalSubmitter, if set, names the person whose existing batch gets the orders. The caller must manage all
-	// machines, and the plane must have FeatureSharedBatches. The orders have this Submitter, and the caller as their
+	// machines. The orders have this Submitter, and the caller as their
 	// Actor.
 	OriginalSubmitter string `json:"submitter,omitempty"`
 	Pacing            Pacing `json:"pacing,omitzero"`
@@ -68,7 +68,7 @@ type BatchSubmission struct {
 	// orders of their machines, which must have ended. The first request of a round lets an ended batch go on.
 	RetryRound int               `json:"round,omitempty"`
 	Orders     []OrderSubmission `json:"orders"`
-	// About is sent only to a plane with FeatureReleases. The first one of a batch counts.
+	// Only the first About of a batch counts.
 	About *BatchAbout `json:"about,omitempty"`
 	// Interactive is set by the plane, from HeaderInteractive.
 	Interactive bool `json:"-"`
@@ -199,49 +199,18 @@ type OrderSupportRequest struct {
 
 // OrderSupport answers an OrderSupportRequest.
 type OrderSupport struct {
-	// TooOldMachines lists the machines for which MachineAgent.IsTooOld is true. A plane without a Level omits it.
+	// TooOldMachines lists the machines for which MachineAgent.IsTooOld is true.
 	TooOldMachines []string `json:"too_old,omitempty"`
-	// MachinesByLevel lists the machines by their agent's Level. A plane without a Level omits it.
+	// MachinesByLevel lists the machines by their agent's Level.
 	MachinesByLevel map[Level][]string `json:"levels,omitempty"`
 	// OlderAgentMachines lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
 	OlderAgentMachines []string `json:"older"`
-	// WithoutPhases does the same for FeaturePhases. It is null if the plane does not know that feature.
-	WithoutPhases []string `json:"without_phases"`
 	// WithoutDepotPuts does the same for FeatureDepotPuts.
 	WithoutDepotPuts []string `json:"without_puts"`
-	// WithoutRelays does the same for FeatureRelays.
-	WithoutRelays []string `json:"without_meetings"`
 	// WithoutReleases does the same for FeatureReleases.
 	WithoutReleases []string `json:"without_releases"`
-	// WithoutWindows does the same for FeatureWindows.
-	WithoutWindows []string `json:"without_windows"`
-	// WithoutFeature does the same for all other OrderFeatures, by name.
-	WithoutFeature map[string][]string `json:"without,omitempty"`
 	// MachinesByUTCOffset lists the machines that have reported FactUTCOffset, by its value.
 	MachinesByUTCOffset map[string][]string `json:"utc_offsets,omitempty"`
-}
-
-// fieldForFeature returns nil for a feature that is in WithoutFeature.
-func (s *OrderSupport) fieldForFeature(feature string) *[]string {
-	return map[string]*[]string{
-		FeatureBatches: &s.OlderAgentMachines, FeaturePhases: &s.WithoutPhases, FeatureDepotPuts: &s.WithoutDepotPuts,
-		FeatureRelays: &s.WithoutRelays, FeatureReleases: &s.WithoutReleases, FeatureWindows: &s.WithoutWindows,
-	}[feature]
-}
-
-// SetMachinesWithout records that the plane knows a feature, and that the agents of these machines lack it.
-func (s *OrderSupport) SetMachinesWithout(feature string, machines []string) {
-	if machines == nil {
-		machines = []string{}
-	}
-	if field := s.fieldForFeature(feature); field != nil {
-		*field = machines
-		return
-	}
-	if s.WithoutFeature == nil {
-		s.WithoutFeature = map[string][]string{}
-	}
-	s.WithoutFeature[feature] = machines
 }
 
 // PathBatchLookup returns those of the named batches that exist and that the caller may see (POST BatchLookup, answered with

@@ -31,22 +31,12 @@ const (
 )
 
 // TreeSumXXH64 names XXH64 checksums. Each is sent as eight big-endian bytes, followed
-// by 24 zero bytes. The agent repeats it in HeaderTreeSum, which the previous release's fleet reads.
-const (
-	TreeSumXXH64  = "xxh64"
-	HeaderTreeSum = "Fleet-Tree-Sum"
-)
+// by 24 zero bytes.
+const TreeSumXXH64 = "xxh64"
 
-// HeaderTreeResume is always "1". Only the previous release's fleet reads it.
-const HeaderTreeResume = "Fleet-Tree-Resume"
-
-// An agent sets these headers to "1" in its response. Only the previous release's fleet reads Skip, Pace, Revise and Samples.
+// An agent sets these headers to "1" in its response.
 const (
-	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.SkipExisting
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
-	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.AllowPacing
-	HeaderTreeRevise   = "Fleet-Tree-Revise"   // it accepts TreeRequest.AllowRevisedFileInfo
-	HeaderTreeSamples  = "Fleet-Tree-Samples"  // it accepts TreeRequest.SkipAnyModTime, and queries with samples
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
 

@@ -1,9 +1,6 @@
 package wire
 
-import (
-	"strconv"
-	"strings"
-)
+import "strconv"
 
 // Level says what a program's protocols can do. A feature that needs both sides raises CurrentLevel and gets a constant here.
 // The command that uses it compares the other side's level, and names the program that is too old for it (package tooold).
@@ -28,29 +25,15 @@ const HeaderLevel = "Fleet-Level"
 // String returns the value of HeaderLevel.
 func (l Level) String() string { return strconv.Itoa(int(l)) }
 
-// These are the commit counts in the versions of some releases.
-const (
-	firstRelease          = 442
-	oldestSupportedAgent  = 3466
-	oldestSupportedServer = 3559
-)
+// IsTooOld reports whether a program at this level is unsupported. Such a server is refused, and such an agent gets only what an
+// upgrade needs. Never let the result relax a check, because it often rests on the plane's word.
+func (l Level) IsTooOld() bool { return l < LevelStated }
 
-// IsAgentTooOld reports whether an agent gets only what an upgrade needs. Never let the result relax a check, because it often
-// rests on the plane's word.
-func IsAgentTooOld(level Level, version string) bool {
-	return level == LevelUnstated && isReleaseBefore(version, oldestSupportedAgent)
-}
-
-// IsServerTooOld reports whether a planed or depotd is older than the previous release.
-func IsServerTooOld(level Level, version string) bool {
-	return level == LevelUnstated && isReleaseBefore(version, oldestSupportedServer)
-}
-
-// isReleaseBefore reports whether a version of the form 0.1.0-COMMITS-gHASH has fewer commits. A vendor's version, or the small
-// count of a shallow clone, says nothing about a program's age.
-func isReleaseBefore(version string, commits int) bool {
-	rest, isOurs := strings.CutPrefix(version, "0.1.0-")
-	count, _, hasHash := strings.Cut(rest, "-g")
-	n, err := strconv.Atoi(count)
-	return isOurs && hasHash && err == nil && n >= firstRelease && n < commits
+// ParseLevel returns the level in a value of HeaderLevel, or LevelUnstated if there is none.
+func ParseLevel(header string) Level {
+	n, err := strconv.Atoi(header)
+	if err != nil {
+		return LevelUnstated
+	}
+	return Level(n)
 }

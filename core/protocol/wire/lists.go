@@ -111,7 +111,7 @@ type Overview struct {
 	SuspectedClones []MachineSortKey `json:"clone_suspected,omitempty"`
 	NeverCheckedIn  []MachineSortKey `json:"never,omitempty"`
 	// FailedOrders counts the orders that OrderFilter.OnlyUnresolved selects for the caller. FailedBatches describes the latest
-	// MaxOverviewNames of their batches. A plane without FeatureDismissals counts the failures of one day, and names no batch.
+	// MaxOverviewNames of their batches.
 	FailedOrders  int           `json:"failed_orders"`
 	FailedBatches []FailedBatch `json:"failed_batches,omitempty"`
 	// StuckOrderMachines is the number of machines that are present, but whose orders do not proceed: one has survivors, or

@@ -33,11 +33,10 @@ type LoginRequest struct {
 
 // LoginAnswer answers POST /v1/login. The plane stores only the token's digest.
 type LoginAnswer struct {
-	SessionToken  string   `json:"token"` // the bearer token of the login session
-	Person        string   `json:"person"`
-	Role          string   `json:"role"` // RoleOwner, RoleOperator or RoleMember
-	ExpiresAt     Time     `json:"expires_at"`
-	PlaneFeatures []string `json:"features,omitempty"` // as in Version
+	SessionToken string `json:"token"` // the bearer token of the login session
+	Person       string `json:"person"`
+	Role         string `json:"role"` // RoleOwner, RoleOperator or RoleMember
+	ExpiresAt    Time   `json:"expires_at"`
 }
 
 // SchemaWhoami is the schema of Whoami.

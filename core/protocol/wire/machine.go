@@ -117,8 +117,8 @@ type MachineAgent struct {
 	Level         Level           `json:"level,omitempty"`
 }
 
-// IsTooOld is IsAgentTooOld for this agent.
-func (a *MachineAgent) IsTooOld() bool { return IsAgentTooOld(a.Level, a.Version) }
+// IsTooOld reports whether the agent has checked in, and is too old (see Level.IsTooOld).
+func (a *MachineAgent) IsTooOld() bool { return a.Version != "" && a.Level.IsTooOld() }
 
 // MachineOrders counts the machine's orders by state.
 type MachineOrders struct {

@@ -1,12 +1,12 @@
 package wire
 
 // OrderBasis has the facts from which fleet has decided on the order of a release. The plane keeps it with the order, so that
-// any later command can tell whether the order still applies. No machine gets it, and nobody signs it. It needs FeatureBases.
+// any later command can tell whether the order still applies. No machine gets it, and nobody signs it.
 type OrderBasis struct {
 	// Urgent means that the order is a rollback, or that a person has named the machine. OrderWaitsHealth never holds it.
 	Urgent bool `json:"urgent,omitempty"`
 	// InheritedVersion means that the machine replaces one that ran this version. OrderWaitsHealth does not hold the order, but
-	// everything else does. It needs FeatureSwaps.
+	// everything else does.
 	InheritedVersion bool `json:"inherited,omitempty"`
 	// IsHotfix means that a person has overridden the machine's freeze.
 	IsHotfix bool `json:"hotfix,omitempty"`
@@ -39,7 +39,7 @@ const OrderOutdated = "outdated"
 // OrderWaitsHealth is a value of OrderRecord.WaitsFor: the order's version failed its health check, and no machine passes it.
 const OrderWaitsHealth = "version_unhealthy"
 
-// CancelOrderOptions is the optional body of the request that cancels one order. A plane without FeatureBases ignores it.
+// CancelOrderOptions is the optional body of the request that cancels one order.
 type CancelOrderOptions struct {
 	Outdated bool `json:"outdated,omitempty"` // the order gets the code OrderOutdated
 }

@@ -14,7 +14,7 @@ type Version struct {
 	Schema  string `json:"schema"`
 	Version string `json:"version"`
 	Level   Level  `json:"level,omitempty"`
-	// Features is the PlaneFeatures or AgentFeatures of the program.
+	// Features is an agent's AgentFeatures.
 	Features []string `json:"features,omitempty"`
 }
 

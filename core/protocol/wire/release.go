@@ -222,7 +222,7 @@ type BatchAbout struct {
 	Release *ReleaseMark `json:"release,omitempty"`
 	// IsCatchUp means that the version is good, and that this is not the batch that published it.
 	IsCatchUp bool `json:"catches_up,omitempty"`
-	// Ring is set for a release of an upgraded team. It needs FeatureRings.
+	// Ring is set for a release of an upgraded team.
 	Ring *ReleaseRing `json:"ring,omitempty"`
 }
 
@@ -275,12 +275,6 @@ type ReleaseReport struct {
 	Latest []ReleaseMark `json:"latest"`
 	// GoodPromotions has the good promotions. Each has its own number in the place of that of its version.
 	GoodPromotions []ReleaseMark `json:"promotions,omitempty"`
-	// SupportsRings means that the plane has FeatureRings.
-	SupportsRings bool `json:"rings,omitempty"`
-	// SupportsOrderBases means that the plane has FeatureBases.
-	SupportsOrderBases bool `json:"bases,omitempty"`
-	// SupportsMachineSwaps means that the plane has FeatureSwaps.
-	SupportsMachineSwaps bool `json:"swaps,omitempty"`
 	// VersionsLeftFailing has, by release, the numbers of the versions that a machine gave up while their check was
 	// failing, and that no machine has passed since.
 	VersionsLeftFailing map[string][]int64 `json:"left_failing,omitempty"`
@@ -305,7 +299,7 @@ type ReleaseMachine struct {
 	RepeatInstallOrders []OrderRecord `json:"repeats,omitempty"`
 	// SupportsRings means that the agent has FeatureRings.
 	SupportsRings bool `json:"rings,omitempty"`
-	// AdmittedAt is zero if the plane does not have FeatureBases. It is the Unix epoch for a machine that was admitted again after a restore.
+	// AdmittedAt is the Unix epoch for a machine that was admitted again after a restore.
 	AdmittedAt Time `json:"admitted_at,omitzero"`
 	// Admission is set until a machine that was admitted in advance has joined.
 	Admission *ReleaseAdmission `json:"admission,omitempty"`

@@ -24,6 +24,7 @@ func TestManyNamesNeedOneRequest(t *testing.T) {
 			doc.Found = append(doc.Found, wire.ResolvedWord{Word: word, Machine: wire.Machine{ID: wire.NewMachineID(), Name: word}})
 		}
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		json.NewEncoder(w).Encode(doc)
 	}))
 	defer plane.Close()

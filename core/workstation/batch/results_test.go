@@ -17,6 +17,7 @@ import (
 func clientOfPlane[T wire.Orders | wire.OrderRecord | wire.ReleaseReport | wire.Machines | wire.Machine](t *testing.T, response T) *planeclient.Client {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		json.NewEncoder(w).Encode(response)
 	}))
 	t.Cleanup(server.Close)

@@ -33,6 +33,7 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
 		}))
@@ -109,6 +110,7 @@ func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 				switch {
 				case !strings.HasPrefix(r.URL.Path, depot.PathTeam):
 					w.Header().Set("Content-Type", "application/json")
+					w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 					found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
 					json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
 				case row.atDepot == "":

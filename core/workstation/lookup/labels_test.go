@@ -21,6 +21,7 @@ import (
 func planeWith(t *testing.T, m wire.Machine, signed string) (*localstate.Plane, *planeclient.Client) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		list := wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{}}
 		if match, _ := NewLabelMatcher(r.FormValue("selector")); match(m.Labels) {
 			list.Machines = append(list.Machines, m)

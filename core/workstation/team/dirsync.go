@@ -385,9 +385,8 @@ func chooseCarrier(ctx context.Context, deps Deps, at *depot.Location) (teamlist
 	client := depot.BuiltIn{Client: deps.DepotClient(*at)}
 	defer client.Close()
 
-	state, err := client.TeamState(ctx, "none")
-	if errors.Is(err, depot.ErrTooOld) || (err == nil && !state.KeepsDirectories) {
-		return "", localstate.WrapDepotError(depot.ErrTooOld)
+	if _, err := client.TeamState(ctx, "none"); errors.Is(err, depot.ErrTooOld) {
+		return "", localstate.WrapDepotError(err)
 	}
 	return teamlist.CarrierDepot, nil
 }

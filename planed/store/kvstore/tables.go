@@ -57,7 +57,7 @@ const (
 	// A planed without events neither reads nor changes this.
 	Histories Table = "history" // machine ID, or planeHistoryKey → history.Log; deletedHistoryPrefix and machine ID → history.Deleted
 
-	// A planed without wire.FeatureBases neither reads nor changes this.
+	// A planed before 0.1.0-2398 neither reads nor changes this.
 	VersionHealth Table = "version_health" // see versionHealthPrefix, and machine ID → machine ID
 
 	// A planed that does not retire names neither reads nor changes this.

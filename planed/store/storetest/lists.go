@@ -50,6 +50,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 		mustEdit(t, s, b.ID, store.MachineChange{Label: &store.LabelChange{Set: map[string]string{"env": env}}})
 		b.Body = Running(blockers...)
 		b.Body.HostName, b.Body.AgentVersion = name, "v-"+env
+		b.Body.Level = wire.CurrentLevel
 		b.send(t, s, b.Secret, lastCheckIn)
 		return b
 	}

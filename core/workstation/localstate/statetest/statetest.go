@@ -103,6 +103,7 @@ func ClientWithHandler(t testing.TB, respond http.HandlerFunc) *planeclient.Clie
 	t.Helper()
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		respond(w, r)
 	}))
 	t.Cleanup(server.Close)

@@ -25,6 +25,7 @@ import (
 func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		json.NewEncoder(w).Encode(wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{o}})
 	}))
 	t.Cleanup(server.Close)
