@@ -42,9 +42,9 @@ type Server struct {
 	PlaneURL, DepotURL string
 	root               *ssh.Conn
 
-	env                                  *installenv.Env
-	stateDir, planed, planeURL, depotURL string
-	uninvited                            []string // lines for ManualSteps
+	env              *installenv.Env
+	stateDir, planed string
+	uninvited        []string // lines for ManualSteps
 }
 
 // Connect logs in to the user's account, and a second time for root's commands.
