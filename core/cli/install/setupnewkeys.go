@@ -2,7 +2,6 @@ package install
 
 import (
 	"context"
-	"time"
 
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/serverkeys"
@@ -28,7 +27,7 @@ func (opts *setupOptions) runNewKeys(ctx context.Context, e *installenv.Env, c *
 	r := s.Keys.Record
 	if r != nil && !r.IsFinished && r.Old != nil && r.Theft != nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "fleet team stolen is already replacing these keys").WithHint("to continue, run: %s",
-			command.Quote("fleet", "team", "stolen", r.Theft.Member, "--since", r.Theft.Since.Format(time.RFC3339), "--server", request.Host))
+			command.Quote("fleet", "team", "stolen", r.Theft.Member, "--since", r.Theft.SinceFlagValue(), "--server", request.Host))
 	}
 	if r == nil || r.IsFinished || r.Old == nil {
 		r = planehost.NewKeyChange(nil)

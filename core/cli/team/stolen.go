@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/invocation/factory"
@@ -90,7 +91,7 @@ type theftRun struct {
 
 func (opts *stolenOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) (err error) {
 	if opts.StolenAt, err = planeops.ParseSince(opts.since, time.Now()); err != nil || opts.since == "" {
-		return cmp.Or(err, error(fault.Usagef("--since is missing").WithHint("name a time before the theft, as in --since 2d")))
+		return cmp.Or(err, error(fault.Usagef("--since is missing").WithSteps(remedy.Fix("name a time before the theft, as in --since 2d"))))
 	}
 	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
@@ -133,7 +134,7 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 	case isOnServer:
 		t.record = t.server.Keys.Record
 	case isLocal && t.server == nil && t.record.Old != nil && !t.record.IsFinished:
-		return fault.Usagef("the server's keys are still being replaced").WithHint("to continue, run: %s", t.record.Command)
+		return fault.Usagef("the server's keys are still being replaced").WithSteps(t.continueStep())
 	case isLocal && t.server != nil:
 		theft = t.record.Theft
 	case !isLocal:
@@ -171,7 +172,7 @@ func (t *theftRun) refuseStolenLogin(theft *planehost.Theft) error {
 	}
 	if slices.Contains(theft.AllKeys(), gossh.FingerprintSHA256(key)) {
 		return fault.New(fault.Refused, wire.CodeConflict, "your login to the server uses a stolen key; nothing was changed").
-			WithHint("add another key to authorized_keys there, and pass it with -i FILE")
+			WithSteps(remedy.Fix("add another key to authorized_keys there, and pass it with -i FILE"))
 	}
 	return nil
 }
@@ -278,7 +279,7 @@ func (t *theftRun) removeFromTeam(ctx context.Context) error {
 	remove := []string{"team", "rm", "--distrust", "--yes"}
 	for _, keys := range team.RemovalArgs(v, theft.Member, theft.Keys) {
 		args := slices.Concat(remove, keys, []string{"--authorized-keys"})
-		sinceTheft := slices.Concat(args, []string{"--since", theft.Since.UTC().Format(time.RFC3339)})
+		sinceTheft := slices.Concat(args, []string{"--since", theft.SinceFlagValue()})
 		failure := t.env.RunFleet(ctx, sinceTheft...)
 		if fault.CodeOf(failure) == "team_no_record" { // the plane has its own history, so the second run still needs the time
 			theft.HasNoHistory = true
@@ -351,6 +352,10 @@ func (t *theftRun) secureServer(ctx context.Context) error {
 	return t.server.ReplaceKeys(ctx, t.record)
 }
 
+func (t *theftRun) continueStep() remedy.Step {
+	return remedy.Fix("to continue").WithCommandLine(t.record.Command)
+}
+
 func (t *theftRun) report(failure error) error {
 	theft := t.record.Theft
 	steps := t.manualSteps(failure == nil)
@@ -358,7 +363,7 @@ func (t *theftRun) report(failure error) error {
 		if f := fault.Of(failure); !errors.As(failure, new(*command.SilentExit)) {
 			t.call.Notef("%s; %s", f.Msg, f.Hint)
 		}
-		failure = fault.New(fault.NotYet, "keys_unfinished", "the response to the theft is unfinished").WithHint("to continue, run: %s", t.record.Command)
+		failure = fault.New(fault.NotYet, "keys_unfinished", "the response to the theft is unfinished").WithSteps(t.continueStep())
 	}
 
 	if failure == nil || !t.isStillMember() {
@@ -402,9 +407,9 @@ func (t *theftRun) manualSteps(isFinished bool) []string {
 			"Revoke the tokens, invitations and unused admissions that "+theft.Member+" had before: fleet token ls; fleet person ls; fleet ls --presence never")
 	}
 
-	since := theft.Since.UTC().Format(time.RFC3339)
+	since := theft.SinceFlagValue()
 	return append(steps,
 		"Publish each release again with new secrets, because the laptop could read them: fleet release ls",
-		"Remove the keys from your other hosts, and delete the laptop if it was a machine: fleet delete NAME",
+		"Remove the keys from your other hosts, and delete the laptop if fleet ls shows it as a machine.",
 		"Review what happened: fleet audit --since "+since+"; fleet sessions --all --since "+since)
 }

@@ -48,6 +48,9 @@ type ExposedJob struct {
 	AddAgain string `json:"add_again"` // the command that gives a new key the same limits
 }
 
+// SinceFlagValue returns Since as a value of --since that means the same on every workstation.
+func (t *Theft) SinceFlagValue() string { return t.Since.UTC().Format(time.RFC3339) }
+
 // AllKeys returns the fingerprints of the member's keys and the jobs'.
 func (t *Theft) AllKeys() []string {
 	keys := append([]string{}, t.Keys...)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -66,7 +67,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 
 func errOwnKeyStolen(member string) error {
 	return fault.New(fault.Refused, wire.CodeConflict, "you are signing with a key of %s that would be removed; nothing was changed", member).
-		WithHint("add a new key with fleet team add, log in with it, and name the stolen one with --key")
+		WithSteps(remedy.Fix("add a new key with fleet team add, log in with it, and name the stolen one with --key"))
 }
 
 // isDangerousJobKey reports whether a limited key can put a thief's code on machines.
