@@ -249,3 +249,27 @@ func TestSparseFileKeepsItsHoles(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeFilesGrowBesideTheirCopies(t *testing.T) { // R62
+	s := newSite(t)
+	s.shell("head -c 2M /dev/urandom >a; head -c 2M /dev/urandom >b")
+	s.collect()
+	s.shell("echo more >>a; cp -p b b.1; echo more >>b")
+	s.collect()
+	s.wantSameAsDevice()
+	s.wantKept()
+}
+
+func TestSmallArchiveCannotAskForEndlessCopies(t *testing.T) { // R62
+	s := newSite(t)
+	s.shell("echo text >a")
+	s.collect()
+
+	find := (&saver{index: s.openIndex("id"), machine: s.Machines["id"]}).limitCopies(func(wire.FileStart) string { return "held" })
+	copies := 0
+	for ; copies < 10 && find(wire.FileStart{Size: filearchive.MaxBytes / 2}) != ""; copies++ {
+	}
+	if copies != 2 {
+		t.Errorf("got %d copies, want 2", copies)
+	}
+}
