@@ -43,6 +43,7 @@ func TestOutputWithAgentsMatchesGoldenFiles(t *testing.T) {
 
 func TestHintForLostLogRequestKeepsFlags(t *testing.T) {
 	plane := inprocess.NewPlane(t) // it stores no request for a log
+	plane.Machines[0].Agent.Level = wire.CurrentLevel
 	plane.Machines[0].Agent.FeatureAnswers = []string{wire.RequestLogs}
 	line := "logs web-1 --plane " + plane.URL + " -n 7 --request --wait --timeout 9s"
 	if _, said, _ := plane.Run(strings.Fields(line)...); !strings.HasSuffix(said, "hint: fleet "+line+"\n") {
