@@ -105,6 +105,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 
 			w.must("fleet", "order", "submit", "box", "--wait", "--sign-key", w.lab.KeyPath(), "--", "true")
 			w.must("fleet", "audit", "verify")
+			w.must("fleet", "events", "box")
 		}
 	}
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -54,7 +55,7 @@ func (c *Client) DeletedMachines(ctx context.Context) (all []wire.FormerMachine,
 	after := ""
 	for range maxPages {
 		page, err := request[wire.DeletedMachines](ctx, c, "GET", wire.PathDeletedMachines+"?after="+url.QueryEscape(after), nil)
-		if fault.CodeOf(err) == wire.CodeNotFound {
+		if code := fault.CodeOf(err); code == wire.CodeNotFound || code == tooold.CodePlane {
 			return nil, nil
 		}
 
