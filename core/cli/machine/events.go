@@ -100,6 +100,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	}
 
 	for _, m := range selected {
+		names[m.Name] = true
 		if !m.DeletedAt.Before(since) {
 			ids = append(ids, m.ID)
 		}
@@ -193,8 +194,6 @@ func selectDeleted(
 
 	matches := func(m wire.FormerMachine) bool {
 		switch {
-		case liveNames[m.Labels[naming.ReplacedByLabel]] && m.Labels[naming.ReplacedByLabel] != "":
-			return true
 		case !words.OnlyPatterns():
 			return patterns.Has(m.Name, m.ID) || slices.ContainsFunc(named, func(word string) bool { return naming.AbbreviatesMachine(word, m.Name, m.ID) })
 		case testsState, filter.Owner != "" && filter.Owner != m.Owner:
@@ -202,7 +201,18 @@ func selectDeleted(
 		}
 		return labels.Match(m.Labels) && (len(words.Patterns) == 0 || patterns.Has(m.Name, m.ID))
 	}
-	return slices.DeleteFunc(slices.Clone(deleted), func(m wire.FormerMachine) bool { return except.Has(m.Name, m.ID) || !matches(m) })
+
+	successors := maps.Clone(liveNames)
+	for _, m := range deleted {
+		if matches(m) && !except.Has(m.Name, m.ID) {
+			successors[m.Name] = true
+		}
+	}
+	delete(successors, "") // the label of a machine that was not replaced
+
+	return slices.DeleteFunc(slices.Clone(deleted), func(m wire.FormerMachine) bool {
+		return except.Has(m.Name, m.ID) || !matches(m) && !successors[m.Labels[naming.ReplacedByLabel]]
+	})
 }
 
 // warnOfMissingEvents keeps a person from taking a gap in the record for a time without outages.
