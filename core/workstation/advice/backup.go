@@ -21,6 +21,10 @@ type BackupCopy struct {
 }
 
 func (f *Facts) backupCopyItems() []Item {
+	if f.Caller.planeOwnerToAsk() != "" { // only an owner can copy the backup
+		return nil
+	}
+
 	local, server := f.BackupCopy, f.Overview.Backup
 	const kind = "old_backup_copy"
 	fetch := remedy.Fix("to copy the server's latest backup", "backup")

@@ -36,6 +36,12 @@ func TestOverviewReportsOutdatedBackupCopy(t *testing.T) { // R61
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := Facts{Now: now, BackupCopy: c.local, Overview: wire.Overview{Backup: c.server}}
+			f.Caller.PlaneRole = wire.RoleMember
+			if items := f.backupCopyItems(); len(items) > 0 {
+				t.Errorf("a member got %+v", items)
+			}
+
+			f.Caller.PlaneRole = wire.RoleOwner
 			items := f.backupCopyItems()
 			if (len(items) == 0) != (c.want == "") || (len(items) > 0 && !strings.Contains(items[0].Problem, c.want)) {
 				t.Errorf("got %+v, want %q", items, c.want)
