@@ -17,7 +17,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # as in packages.yml
+          go-version: "1.27" # as in packages.yml
           check-latest: true
       - run: make lint
       - run: make test RACE=1

@@ -22,7 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # test.yml tests this version
+          go-version: "1.27" # test.yml tests this version
           check-latest: true
           cache: false # a signed build trusts no cache
       - run: make test

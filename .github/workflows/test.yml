@@ -11,7 +11,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
-        go: ["1.26", "1.27"] # packages.yml must use one of these
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     steps:
@@ -21,7 +20,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: ${{ matrix.go }}
+          go-version: "1.27" # as in packages.yml
           check-latest: true
       - run: make demo
       - run: make test

@@ -47,14 +47,3 @@ func TestAgentLinksNoPluginRuntime(t *testing.T) {
 		}
 	}
 }
-
-// Only programs that read long lists need the faster JSON decoder.
-func TestAgentLinksOneJSONLibrary(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "-tags", "onmachine", "fleet.example/fleet/cmd/agentd").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.Contains(string(out), "go-json-experiment") {
-		t.Error("agentd links github.com/go-json-experiment/json")
-	}
-}

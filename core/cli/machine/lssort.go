@@ -9,8 +9,6 @@ import (
 	"os"
 	"slices"
 
-	jsonv1 "github.com/go-json-experiment/json/v1"
-
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -129,7 +127,7 @@ func (s *listSorter) eachSorted(f func(m *wire.Machine, size int) error) error {
 		}
 
 		var m wire.Machine
-		if err := jsonv1.Unmarshal(b, &m); err != nil {
+		if err := json.Unmarshal(b, &m); err != nil {
 			return err
 		}
 		if err := f(&m, len(b)); err != nil {

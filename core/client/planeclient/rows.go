@@ -39,7 +39,7 @@ func fetchRows[T any](ctx context.Context, c *Client, path, field string, head a
 func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field string, head any, each func(row T, size int) error) error {
 	defer resp.Body.Close()
 	in := &rowReader{body: resp.Body}
-	in.jsonDecoder = newJSONDecoder(in)
+	in.Decoder = json.NewDecoder(in)
 	var refused error // the error from each() or checkRequiredFields, which is returned unchanged
 
 	element := func() error {
@@ -89,7 +89,7 @@ var (
 
 // rowReader decodes a stream in which no row or other field exceeds maxRowBytes.
 type rowReader struct {
-	*jsonDecoder
+	*json.Decoder
 	body             io.Reader
 	position, rowEnd int64 // the bytes read from the body, and the limit for the current row
 }
@@ -108,7 +108,7 @@ func (r *rowReader) Read(p []byte) (int, error) {
 }
 
 // eachElement reads an array or an object. Each call to element() must read one element or field. null is an empty array.
-func (r *rowReader) eachElement(open jsonDelim, element func() error) error {
+func (r *rowReader) eachElement(open json.Delim, element func() error) error {
 	more := func() bool {
 		r.rowEnd = r.InputOffset() + maxRowBytes
 		return r.More()

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	jsonv1 "github.com/go-json-experiment/json/v1"
-
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
@@ -103,7 +101,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 // DecodeMachine reads what EncodeMachine wrote.
 func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	var rec machineRecord
-	if err := jsonv1.Unmarshal(b, &rec); err != nil { // like encoding/json, but faster
+	if err := json.Unmarshal(b, &rec); err != nil {
 		return nil, 0, fmt.Errorf("cannot read the record of %s: %s", id, err)
 	}
 
@@ -155,7 +153,7 @@ func mustJSON(v any) []byte {
 // DecodeAuditEntry decodes a stored audit entry.
 func DecodeAuditEntry(b []byte) (wire.AuditEntry, error) {
 	var e wire.AuditEntry
-	if err := jsonv1.Unmarshal(b, &e); err != nil {
+	if err := json.Unmarshal(b, &e); err != nil {
 		return e, fmt.Errorf("cannot read an audit entry: %s", err)
 	}
 	return e, nil
