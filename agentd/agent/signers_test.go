@@ -58,7 +58,7 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 	a, key := agentWithSigner(t)
 	for author, want := range map[string]string{ssh.FingerprintSHA256(key.PublicKey()): "", "SHA256:removed": wire.OrderAuthorEnded} {
 		a.releases = &release.Keeper{StatePath: filepath.Join(t.TempDir(), "releases"), ChecksDir: t.TempDir()}
-		v := release.Version{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}, InstallSessionID: "s_1"}
+		v := release.Version{Name: "till", Version: "v1", Number: 1, InstallSessionID: "s_1"}
 		script := &release.HealthScript{
 			Script: []byte("true"),
 			Argv:   []wire.Exact{"verify"},
@@ -86,8 +86,8 @@ func agentInTeam(t *testing.T) (*Agent, *teamlist.SignedList) {
 		t.Fatal(err)
 	}
 
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(key.PublicKey()).PublicKey}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(),
+		Members: []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(key.PublicKey()).PublicKey}}}}
 	first, err := teamlist.SignList(list, memberKey{key})
 	if err != nil {
 		t.Fatal(err)

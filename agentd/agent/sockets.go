@@ -67,10 +67,10 @@ func (s *HandoverSockets) ClearCloseOnExec() {
 // is the text that HandoverSockets.String returned before the restart.
 func InheritedSockets(encoded string) *HandoverSockets {
 	s := &HandoverSockets{}
-	for _, word := range strings.Fields(encoded) {
+	for word := range strings.FieldsSeq(encoded) {
 		name, numbers, _ := strings.Cut(word, "=")
 		var l api.HandoverFiles
-		for _, n := range strings.Split(numbers, ",") {
+		for n := range strings.SplitSeq(numbers, ",") {
 			fd, err := strconv.Atoi(n)
 			if err != nil || fd <= 2 {
 				continue

@@ -168,8 +168,7 @@ func (l *Loop) obtainCertificateAt(ctx context.Context, through PlaneClient, cre
 
 	began := time.Now()
 	a, err := via.RequestCertificate(ctx, cred, wire.CertificateRequest{CSR: csr, MTLSUnreachable: unreachable})
-	var no *plane.Refusal
-	if errors.As(err, &no) {
+	if no, ok := errors.AsType[*plane.Refusal](err); ok {
 		// A conflict means that the key was replaced, or that a restored plane has no listener for mutual TLS.
 		conflict := no.HTTPStatus == http.StatusConflict
 		switch {

@@ -64,7 +64,7 @@ func (l *Loop) askForReadmission(ctx context.Context, client PlaneClient) {
 
 	cred := slices.MaxFunc(candidates, func(a, b credential.Credential) int { return cmp.Compare(a.Generation, b.Generation) })
 	req := wire.Readmission{
-		FormerIdentity:   wire.FormerIdentity{MachineID: cred.MachineID, CredentialGeneration: cred.Generation, MTLSKeyDigest: l.currentKeyDigest()},
+		MachineID: cred.MachineID, CredentialGeneration: cred.Generation, MTLSKeyDigest: l.currentKeyDigest(),
 		CredentialDigest: cred.Secret.Digest().Hex(),
 		ExpiresAt:        wire.NewReadmissionExpiry(l.planeOrLocalTime()),
 	}

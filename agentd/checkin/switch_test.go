@@ -35,7 +35,7 @@ func TestSwitchInRenewalIsSignedWithCertificateKey(t *testing.T) { // R27
 			time.Sleep(5 * time.Minute)
 			synctest.Wait()
 
-			via, key := &switchingSide{side: side{row: r}}, l.MutualTLS.Certs.KeyToPresent()
+			via, key := &switchingSide{row: r}, l.MutualTLS.Certs.KeyToPresent()
 			if err := l.obtainCertificate(t.Context(), via, key); err != nil {
 				r.t.Fatal(err)
 			}

@@ -158,7 +158,7 @@ const socketsEnv = "FLEET_AGENTD_SOCKETS"
 const childrenEnv = "FLEET_AGENTD_CHILDREN"
 
 func parsePIDs(list string) (pids []int) {
-	for _, f := range strings.Split(list, ",") {
+	for f := range strings.SplitSeq(list, ",") {
 		if pid, err := strconv.Atoi(f); err == nil && pid > 1 {
 			pids = append(pids, pid)
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -113,9 +115,7 @@ func (d *disk) SyncDir() error {
 	d.step()
 	d.ops = nil
 	d.durable = map[string]*inode{}
-	for k, v := range d.now {
-		d.durable[k] = v
-	}
+	maps.Copy(d.durable, d.now)
 	return nil
 }
 
@@ -127,9 +127,7 @@ func (d *disk) images() []map[string]*inode {
 	var out []map[string]*inode
 	for n := range len(d.ops) + 1 {
 		m := map[string]*inode{}
-		for k, v := range d.durable {
-			m[k] = v
-		}
+		maps.Copy(m, d.durable)
 
 		for _, op := range d.ops[:n] {
 			op(m)
@@ -171,10 +169,8 @@ func (p *server) generation(d secret.Digest) int64 {
 func (p *server) use(d secret.Digest) (code string) {
 	switch p.generation(d) {
 	case 0:
-		for _, o := range p.old {
-			if o == d {
-				return wire.CodeBehind
-			}
+		if slices.Contains(p.old, d) {
+			return wire.CodeBehind
 		}
 		return wire.CodeUnauthorized
 	case p.gen + 1:

@@ -136,7 +136,7 @@ func (m *machine) killSessionHosts() {
 		if err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); err != nil && pid > 1 {
 			kids, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 			syscall.Kill(pid, syscall.SIGKILL) // kill the session host first, so that it cannot record its command's exit
-			for _, k := range strings.Fields(string(kids)) {
+			for k := range strings.FieldsSeq(string(kids)) {
 				var kid int
 				fmt.Sscan(k, &kid)
 				syscall.Kill(-kid, syscall.SIGKILL)

@@ -50,7 +50,7 @@ func CheckCanReboot(ctx context.Context) error {
 
 // sudoAllowsWithoutPassword reports whether the output of sudo -l names a program after the tag NOPASSWD.
 func sudoAllowsWithoutPassword(rules, name string) bool {
-	for _, rule := range strings.Split(rules, "(") { // each rule begins with the account to run as, and can have several lines
+	for rule := range strings.SplitSeq(rules, "(") { // each rule begins with the account to run as, and can have several lines
 		_, free, _ := strings.Cut(rule, "NOPASSWD:")
 		free, _, _ = strings.Cut(free, " PASSWD:")
 		if strings.Contains(free, "/"+name) {

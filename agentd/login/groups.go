@@ -72,7 +72,7 @@ func (g *GroupWatcher) RefreshDifference(ctx context.Context) {
 
 // parseIDs reads numbers that are separated by spaces. It returns nil if the text contains anything else.
 func parseIDs(text string) (ids []int) {
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		id, err := strconv.Atoi(word)
 		if err != nil {
 			return nil

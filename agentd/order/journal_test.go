@@ -23,8 +23,7 @@ func openJournal(t testing.TB, w *world) *Journal {
 
 // code returns the code of a NotStartedError, the text of any other error, or "" for nil.
 func code(err error) string {
-	var why *NotStartedError
-	if errors.As(err, &why) {
+	if why, ok := errors.AsType[*NotStartedError](err); ok {
 		return why.Code
 	}
 	if err != nil {

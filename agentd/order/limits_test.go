@@ -65,8 +65,8 @@ func TestEveryOrderFieldIsJudged(t *testing.T) {
 		"Alone", "Script", "InTurn", "Repair", "NotBefore", "Window", "Depot", "SignedAt", "ExpiresAt", "DepotGrant", "Readers", "Files", "Fetch",
 		"Phases", "Verify", "Undo", "WithinS", "SoakS", "Reboot", "Relay", "Release", "Each", "GuardFiles", "Held", "Exclude"}
 	for _, document := range []reflect.Type{reflect.TypeFor[wire.Order](), reflect.TypeFor[wire.OrderDepot](), reflect.TypeFor[wire.OrderPhases]()} {
-		for i := range document.NumField() {
-			if name := document.Field(i).Name; !slices.Contains(judged, name) {
+		for field := range document.Fields() {
+			if name := field.Name; !slices.Contains(judged, name) {
 				t.Errorf("decide in orderformat/limits.go whether a limited key may set %s.%s", document.Name(), name)
 			}
 		}

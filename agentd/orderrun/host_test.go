@@ -14,7 +14,7 @@ import (
 
 func TestEachStepGetsLoginTempDir(t *testing.T) { // R47
 	dir, gone := t.TempDir(), "/tmp/"+rand.Text()
-	h := &carrier{Session: Session{Dir: dir}, shimPath: filepath.Join(dir, "shim"),
+	h := &carrier{Dir: dir, shimPath: filepath.Join(dir, "shim"),
 		sessionConfig: &shim.Config{Argv: []string{"true"}, Cwd: dir}, env: []string{"TMPDIR=" + gone, "TEMP=" + gone}}
 	script := &wire.OrderScript{Name: "step", Content: []byte("#!/bin/sh\n")}
 	h.plan.Phases = &wire.OrderPhases{Verify: script, Undo: script}

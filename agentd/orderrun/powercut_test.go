@@ -14,7 +14,7 @@ import (
 func TestScriptsAndFilesAreFlushedBeforeCommand(t *testing.T) { // R47, R51
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		h := &carrier{Session: Session{Dir: dir}, sessionConfig: &shim.Config{Script: []byte("#!/bin/sh\n"), Argv: []string{"change"}}}
+		h := &carrier{Dir: dir, sessionConfig: &shim.Config{Script: []byte("#!/bin/sh\n"), Argv: []string{"change"}}}
 		h.plan = carrierPlan{
 			Phases:   &wire.OrderPhases{Undo: &wire.OrderScript{Name: "undo", Content: []byte("#!/bin/sh\n")}},
 			EachFile: &perMachineFile{Name: "site", Archive: archiveOf(t, "site")},

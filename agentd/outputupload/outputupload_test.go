@@ -53,7 +53,7 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 	m.spool, err = outputspool.Create(filepath.Join(m.dir, shim.SpoolDir), 64<<20, true)
 	must(t, err)
 
-	d := &wire.OrderDepot{Readers: []string{m.key.PublicKey()}, DepotGrant: wire.DepotGrant{ValidUntil: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
+	d := &wire.OrderDepot{Readers: []string{m.key.PublicKey()}, ValidUntil: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	checkpoint := Checkpoint{OrderID: "o", Depot: *d, QuotaUsedBytes: usedBytes}
 	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), checkpoint.encode(), 0o600))
 

@@ -483,12 +483,11 @@ func newNetworkError(text string, cause error) *networkError {
 }
 
 func (c *Client) wrapNetworkError(err error) error {
-	var request *url.Error
 	var lookup *net.DNSError
 	var errno syscall.Errno
 
 	var timeout net.Error
-	if errors.As(err, &request) {
+	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err
 	}
 

@@ -285,7 +285,7 @@ func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	record, err := json.Marshal(shim.Exit{EndOffset: 100, LostBytes: 100, SessionExit: wire.SessionExit{Code: 4}})
+	record, err := json.Marshal(shim.Exit{EndOffset: 100, LostBytes: 100, Code: 4})
 	if err == nil {
 		err = os.WriteFile(dir+"/"+shim.ExitFile, record, 0o600)
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -172,15 +173,15 @@ func (l *inotifyScan) openVerifiedDir(n *dirNode) (int, error) {
 		return -1, err
 	}
 
-	for i := len(steps) - 1; i >= 0; i-- {
-		next, err := unix.Openat(fd, steps[i].name, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	for _, step := range slices.Backward(steps) {
+		next, err := unix.Openat(fd, step.name, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		unix.Close(fd)
 		if err != nil {
 			return -1, err
 		}
 		fd = next
 		var st unix.Stat_t
-		if err := unix.Fstat(fd, &st); err != nil || uint64(st.Dev) != steps[i].dev || st.Ino != steps[i].ino {
+		if err := unix.Fstat(fd, &st); err != nil || uint64(st.Dev) != step.dev || st.Ino != step.ino {
 			unix.Close(fd)
 			return -1, errMoving
 		}

@@ -99,8 +99,7 @@ func (w *testManager) remove(name string) (*wire.WorkspaceRemoved, error) {
 }
 
 func code(err error) string {
-	var e *wire.Refusal
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*wire.Refusal](err); ok {
 		return e.Code
 	}
 	return ""

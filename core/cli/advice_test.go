@@ -31,7 +31,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, MachinesAwaitingApproval: 1,
 		ProblemMachines: map[string]wire.Machine{"box": m, troubledID: m}, SSHHostByID: map[string]string{troubledID: host},
 		OpenOrdersByMachine: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
-		DepotUsage:          &depot.Usage{SpaceUsage: depot.SpaceUsage{UsedBytes: 9, LimitBytes: 10}}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
+		DepotUsage:          &depot.Usage{UsedBytes: 9, LimitBytes: 10}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
 		RotationsByKind: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 

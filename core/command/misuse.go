@@ -84,7 +84,7 @@ func argCountErrorMessage(args []string, c *Command) string {
 
 // requiredArgNames returns the names of the required arguments in a usage line.
 func requiredArgNames(usage string) (names []string) {
-	for _, word := range strings.Fields(usage) {
+	for word := range strings.FieldsSeq(usage) {
 		word = strings.TrimSuffix(word, "…")
 		if i := strings.LastIndexByte(word, ']'); i >= 0 {
 			word = word[i+1:] // skip the part in brackets, because it is optional

@@ -45,7 +45,7 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 
 func TestKeptFilesMustMatchSignedHash(t *testing.T) { // R53
 	for content, want := range map[string]error{"signed": nil, "other": ErrWrongFiles} {
-		files := &ShelfArchive{OrderFiles: wire.OrderFiles{ArchiveSHA256: sha256Hex([]byte("signed"))}, ObjectMACs: []string{"mac"}}
+		files := &ShelfArchive{ArchiveSHA256: sha256Hex([]byte("signed")), ObjectMACs: []string{"mac"}}
 		r := &pieceReader{archive: files, archiveHash: sha256.New(), fetch: func(int) ([]byte, error) { return []byte(content), nil }}
 		if _, err := io.ReadAll(r); !errors.Is(err, want) {
 			t.Errorf("%s content: got %v, want %v", content, err, want)

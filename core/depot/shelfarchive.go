@@ -45,7 +45,7 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 		return new(ShelfArchive), err
 	}
 
-	k := &ShelfArchive{OrderFiles: wire.OrderFiles{SlotSecret: rand.Text(), DecryptionKey: key.Secret().Reveal()}, Prefix: prefix}
+	k := &ShelfArchive{SlotSecret: rand.Text(), DecryptionKey: key.Secret().Reveal(), Prefix: prefix}
 	slot := filesSlot(&k.OrderFiles)
 	var uploads errgroup.Group // a failure cancels no other upload, which could then arrive after the caller's cleanup
 	uploads.SetLimit(maxParallelPieces)

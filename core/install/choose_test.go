@@ -16,7 +16,7 @@ import (
 func installerOver(t *testing.T, version string, plugins ...string) *installer {
 	agent := identified{id: wire.Identity{UID: 1000, ConfirmedRow: &wire.ConfirmedRecord{MachineID: "m_1"}}}
 	agent.status.ActiveSessions = 1
-	op := installerOf(t, toShell{toAgent: toAgent{agent: agent}})
+	op := installerOf(t, toShell{agent: agent})
 	op.inst.Facts.GOOS, op.inst.Facts.GOARCH = "linux", "amd64"
 	op.env.ArtifactComposer, _ = stockOf(t, op.inst.Facts, "2.0.0")
 

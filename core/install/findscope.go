@@ -65,7 +65,7 @@ func preferAdmitted(all []foundInstallation) []foundInstallation {
 // parseInstalled reads the output of locateScript.
 func parseInstalled(out string) []foundInstallation {
 	var all []foundInstallation
-	for _, word := range strings.Fields(out) {
+	for word := range strings.FieldsSeq(out) {
 		scope, machine, _ := strings.Cut(word, ":")
 		all = append(all, foundInstallation{scope, machine})
 	}

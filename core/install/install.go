@@ -90,8 +90,7 @@ func (op *installer) close() {
 
 // cleanUpAfterFailure cleans up after a failed step, and returns the error of the install.
 func (op *installer) cleanUpAfterFailure(ctx context.Context, step string, err error) error {
-	var f *fault.Error
-	if !errors.As(err, &f) {
+	if _, ok := errors.AsType[*fault.Error](err); !ok {
 		err = fmt.Errorf("%s: %w", step, err)
 	}
 	if op.inst != nil && fapolicyd.MayHaveCaused(err.Error()) && runsFapolicyd(ctx, op.conn.Conn) {

@@ -77,8 +77,8 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 			t.Fatal(err)
 		}
 
-		agent := identified{id: wire.Identity{UID: host.Facts.UID, ConfirmedRow: &wire.ConfirmedRecord{MachineID: cmp.Or(c.machine, "m_1"), Fresh: !c.stale}}}
-		agent.status = wire.AgentStatus{Version: cmp.Or(c.runs, "1.0.0"), ActiveForwards: 1}
+		agent := identified{id: wire.Identity{UID: host.Facts.UID, ConfirmedRow: &wire.ConfirmedRecord{MachineID: cmp.Or(c.machine, "m_1"), Fresh: !c.stale}},
+			status: wire.AgentStatus{Version: cmp.Or(c.runs, "1.0.0"), ActiveForwards: 1}}
 		env := installerOf(t, toAgent{}).env
 		env.ArtifactComposer = stock
 		env.OpenAgent = func(context.Context, *fleetssh.Conn, agentpath.Dirs) (steps.Agent, error) { return agent, nil }

@@ -361,8 +361,7 @@ func checkOwnedBySelfOrRoot(p string, st fs.FileInfo) error {
 
 // errorTextWithoutPath returns an error's text without the path, because callers print the path separately.
 func errorTextWithoutPath(err error) string {
-	var pe *fs.PathError
-	if errors.As(err, &pe) {
+	if pe, ok := errors.AsType[*fs.PathError](err); ok {
 		return pe.Err.Error()
 	}
 	return err.Error()

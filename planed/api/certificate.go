@@ -71,9 +71,9 @@ func (a *API) issueCertificate(c *call) error {
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLifetime).Truncate(time.Second)
 	did, err := a.Store.AuthorizeCertificate(c.ctx(), store.Certification{Machine: id,
-		RateLimitInterval: a.CheckInPolicy.MinInterval(), CertRequest: machine.CertRequest{
-			BearerDigest: bearer, ClientCertKeyDigest: presented, NewKeyDigest: secret.Digest(asked.KeyDigest),
-			CertExpiresAt: until, At: now, MTLSUnreachable: req.MTLSUnreachable, SwitchToBearer: toBearer}})
+		RateLimitInterval: a.CheckInPolicy.MinInterval(),
+		BearerDigest:      bearer, ClientCertKeyDigest: presented, NewKeyDigest: secret.Digest(asked.KeyDigest),
+		CertExpiresAt: until, At: now, MTLSUnreachable: req.MTLSUnreachable, SwitchToBearer: toBearer})
 	if err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err

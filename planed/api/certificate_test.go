@@ -160,16 +160,16 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 
 	key := [32]byte{1}
 	if did, err := w.store.AuthorizeCertificate(t.Context(), store.Certification{
-		Machine:     w.id,
-		CertRequest: machine.CertRequest{BearerDigest: w.key.Digest(), NewKeyDigest: key, CertExpiresAt: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
+		Machine:      w.id,
+		BearerDigest: w.key.Digest(), NewKeyDigest: key, CertExpiresAt: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now(),
 	}); err != nil || did.PresentedValidity != machinecred.Current {
 		t.Fatalf("AuthorizeCertificate: got did %v, error %v; want did.PresentedValidity = %v and no error", did, err, machinecred.Current)
 	}
 
 	if did, err := w.store.CheckIn(t.Context(), store.CheckIn{
-		Machine: w.id,
-		CheckIn: machine.CheckIn{Presented: machine.PresentedCredential{Digest: key, IsCertKey: true}, At: w.clock.Now(),
-			Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}},
+		Machine:   w.id,
+		Presented: machine.PresentedCredential{Digest: key, IsCertKey: true}, At: w.clock.Now(),
+		Header:     wire.CheckInHeader{AgentRunID: "a", Seq: 1},
 		DecodeBody: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
 	}); err != nil || did.Validity != machinecred.Next {
 		t.Fatalf("CheckIn: got did %v, error %v; want did.Validity = %v and no error", did, err, machinecred.Next)

@@ -57,7 +57,7 @@ func BenchmarkPlainCheckIn(b *testing.B) {
 // digests, and the credential with all digests in the machine's row.
 func BenchmarkAuthenticate(b *testing.B) {
 	_, g, old, _ := twoTokens(b)
-	a := &API{Config: Config{Gate: g}}
+	a := &API{Gate: g}
 	s := secret.New("fm_")
 	row := machinecred.NewRow(s.Digest())
 	req := httptest.NewRequest("POST", wire.PathCheckIn, nil)

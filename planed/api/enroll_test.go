@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"sort"
 	"strings"
 	"testing"
 	"time"
@@ -142,7 +141,7 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 
 	least, most := time.Hour, time.Duration(0)
 	for name, all := range took {
-		sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
+		slices.Sort(all)
 		median := all[len(all)/2]
 		t.Logf("%s: %s", name, median)
 		least, most = min(least, median), max(most, median)

@@ -47,7 +47,7 @@ func emptyDocument() *openapi3.T {
 	}
 	failure := openapi3.NewResponse().WithDescription("A refusal or a failure. Repeat a request that got 429 or 503 after the time in Retry-After.")
 	failure.Headers = openapi3.Headers{"Retry-After": {Value: &openapi3.Header{
-		Parameter: openapi3.Parameter{Description: "Seconds to wait.", Schema: openapi3.NewIntegerSchema().NewRef()}}}}
+		Description: "Seconds to wait.", Schema: openapi3.NewIntegerSchema().NewRef()}}}
 
 	return &openapi3.T{
 		OpenAPI: "3.0.3",
@@ -108,10 +108,10 @@ func describeShortCheckIn(out *openapi3.Operation) {
 		"and the first 6 bytes of the SHA-256 of the full body in base64url. Send it only after an answer with `short`."
 	out.RequestBody.Value.Content["text/plain"] = openapi3.NewMediaType()
 	noNews := openapi3.NewResponse().WithDescription("The short check is accepted, and the plane has no news.")
-	noNews.Headers = openapi3.Headers{wire.HeaderCheckIn: {Value: &openapi3.Header{Parameter: openapi3.Parameter{
+	noNews.Headers = openapi3.Headers{wire.HeaderCheckIn: {Value: &openapi3.Header{
 		Description: "`MACHINE GENERATION MARK TIME INTERVAL MIN_GAP [TEST_FLOOR]`: the last 4 characters of the machine's ID, " +
 			"GENERATION and TIME (Unix milliseconds) in base 36, and the last three in seconds.",
-		Schema: openapi3.NewStringSchema().NewRef()}}}}
+		Schema: openapi3.NewStringSchema().NewRef()}}}
 	out.AddResponse(http.StatusNoContent, noNews)
 	out.AddResponse(http.StatusResetContent, openapi3.NewResponse().WithDescription("The short check is ignored. Send the full check at once."))
 }

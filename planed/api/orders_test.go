@@ -202,8 +202,8 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`
 	sum := sha256.Sum256([]byte(body))
-	_, err := w.store.CheckIn(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
-		Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}, BodyDigest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
+	_, err := w.store.CheckIn(t.Context(), store.CheckIn{Machine: w.id, Presented: machine.Bearer(w.key.Digest()),
+		Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}, BodyDigest: [16]byte(sum[:16]), At: w.clock.Now(), // an older planed computes the digest without bodyFormat
 		DecodeBody: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 		}})

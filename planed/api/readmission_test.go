@@ -16,7 +16,7 @@ import (
 )
 
 func (w *world) askAgain(id string, credential secret.Text, change func(*wire.Readmission)) *httptest.ResponseRecorder {
-	req := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: id, CredentialGeneration: 2}, CredentialDigest: credential.Digest().Hex(),
+	req := wire.Readmission{MachineID: id, CredentialGeneration: 2, CredentialDigest: credential.Digest().Hex(),
 		InstallationDigest: secret.FromString("disk").Digest().Hex(), ExpiresAt: wire.NewReadmissionExpiry(w.clock.Now()), Signature: make([]byte, ed25519.SignatureSize)}
 	if change != nil {
 		change(&req)

@@ -131,13 +131,13 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 
 	var versions []wire.MachineRelease
 	for i := range releases {
-		versions = append(versions, wire.MachineRelease{ReleaseMark: wire.ReleaseMark{Name: fmt.Sprint("app", i), Version: "v1", Number: now.UnixMilli()}})
+		versions = append(versions, wire.MachineRelease{Name: fmt.Sprint("app", i), Version: "v1", Number: now.UnixMilli()})
 	}
 	var ids []string
 	for _, box := range boxes {
 		ids = append(ids, box.ID)
 		_, err := s.CheckIn(ctx, store.CheckIn{Machine: box.ID, DecodeBody: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
-			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: now}})
+			Presented: box.Request().Presented, Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: now})
 		must(b, err)
 	}
 	measure("current", releases, 0)

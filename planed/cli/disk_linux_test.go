@@ -202,7 +202,7 @@ func TestRestoreReplaysRotatedAuditFiles(t *testing.T) { // R23
 
 	_, err := owner.Delete(t.Context(), stolen.id)
 	succeed(t, err)
-	for round := 0; round < 100; round++ {
+	for round := range 100 {
 		labels := map[string]string{}
 		for i := range 16 {
 			labels[fmt.Sprint("label", i)] = fmt.Sprintf("%060d", round)

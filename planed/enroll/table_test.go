@@ -24,7 +24,7 @@ func (f *flooded) digest() (d secret.Digest) {
 func (f *flooded) add(from NetworkDigest) *PendingRequest {
 	f.now = f.now.Add(time.Microsecond)
 	w := &PendingRequest{
-		Request:    Request{InstallationDigest: f.digest(), PollSecretDigest: f.digest(), RequestedAt: f.now, ExpiresAt: f.now.Add(RequestLifetime), SourceNetwork: from},
+		InstallationDigest: f.digest(), PollSecretDigest: f.digest(), RequestedAt: f.now, ExpiresAt: f.now.Add(RequestLifetime), SourceNetwork: from,
 		CodeDigest: f.digest(),
 		LastPollAt: f.now,
 	}

@@ -13,7 +13,7 @@ import (
 var start = time.Unix(1000, 0)
 
 func reportWith(version string, blockers ...wire.Blocker) MachineSnapshot {
-	releases := []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: "app", Version: version}}}
+	releases := []wire.MachineRelease{{Name: "app", Version: version}}
 	return SnapshotOf(&machine.Row{Reported: machine.Reported{Releases: releases, Blockers: blockers}})
 }
 

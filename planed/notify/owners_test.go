@@ -10,7 +10,7 @@ import (
 )
 
 func (p *plane) Persons(context.Context, time.Time) ([]store.PersonInfo, []store.PendingInvitation, error) {
-	return []store.PersonInfo{{Person: store.Person{Name: "dana"}}}, nil, nil
+	return []store.PersonInfo{{Name: "dana"}}, nil, nil
 }
 
 func TestNewOwnerIsReportedOnce(t *testing.T) {

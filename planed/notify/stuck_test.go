@@ -74,7 +74,7 @@ func TestWarningsAndRecoveriesAreReported(t *testing.T) {
 func TestFailingCheckNamesItsRelease(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		version := func(name, version string, unhealthy bool) wire.MachineRelease {
-			return wire.MachineRelease{ReleaseMark: wire.ReleaseMark{Name: name, Version: version, Number: 1}, Unhealthy: unhealthy}
+			return wire.MachineRelease{Name: name, Version: version, Number: 1, Unhealthy: unhealthy}
 		}
 		p.locked(func() {
 			p.has = []wire.MachineRelease{version("menu", "v1", false), version("odd", "<!here>", true), version("till", "v2", true)}

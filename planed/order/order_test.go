@@ -137,7 +137,7 @@ func TestOnlySubmitterAndOwnersSeeOrder(t *testing.T) {
 func queue(words ...string) (all []QueueEntry) {
 	for i, w := range words {
 		e := QueueEntry{OrderNumber: uint64(i), ID: w, Submitter: "mo", ExpiresAt: now.Add(time.Hour)}
-		for _, f := range strings.Fields(w) {
+		for f := range strings.FieldsSeq(w) {
 			switch f {
 			case "claimed", "lost":
 				e.Claimed = true

@@ -194,8 +194,7 @@ func (p *replay) addTombstone(ctx context.Context, id string, by machine.Request
 // ignoreMissingMachine ignores the errors for a machine that is missing from the backup or already deleted, since there is
 // nothing to replay for it. It returns other errors unchanged.
 func (p *replay) ignoreMissingMachine(err error) error {
-	var gone *store.MachineDeletedError
-	if errors.As(err, &gone) {
+	if _, ok := errors.AsType[*store.MachineDeletedError](err); ok {
 		return nil
 	}
 	return ignoreErr(err, store.ErrNotFound)

@@ -37,7 +37,7 @@ func (s *Server) openReplica() error {
 		return err
 	}
 
-	s.replica = &replicaState{Instance: replica.Instance{Shared: shared, Log: o.Log, ReloadCachedState: s.catchUp, BuildReport: s.replicaReport},
+	s.replica = &replicaState{Shared: shared, Log: o.Log, ReloadCachedState: s.catchUp, BuildReport: s.replicaReport,
 		fileSyncer: replica.FileSyncer{Shared: shared, Dir: o.Dir, Log: o.Log}}
 	if err := s.replica.RequireSupportedPeers(ctx, o.ReplicaName); err != nil {
 		return err

@@ -94,7 +94,7 @@ func ParseStatement(kind string, s rotation.SignedStatement) (*wire.MaterialStat
 		return nil, rotation.SignedValue{}, err
 	}
 
-	return st, rotation.SignedValue{SignedStatement: s, VersionDigest: rotation.VersionDigest{Version: st.Version, Digest: d}}, nil
+	return st, rotation.SignedValue{SignedStatement: s, Version: st.Version, Digest: d}, nil
 }
 
 func digestOf(st *wire.MaterialStatement) (secret.Digest, error) {

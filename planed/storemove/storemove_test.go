@@ -75,7 +75,7 @@ func newPlane(t testing.TB, machines int) Options {
 
 	must(t, s.Import(ctx, nil, events))
 	id := rows[0].ID
-	_, err = s.CheckIn(ctx, store.CheckIn{Machine: id, CheckIn: machine.CheckIn{Presented: machine.Bearer(key), At: now},
+	_, err = s.CheckIn(ctx, store.CheckIn{Machine: id, Presented: machine.Bearer(key), At: now,
 		DecodeBody: func() (*wire.CheckBody, error) { return new(storetest.Running("disk_floor")), nil }})
 	must(t, err)
 	_, err = s.EditMachine(ctx, rows[1].ID, store.MachineChange{By: by, At: now, Delete: true})
@@ -83,7 +83,7 @@ func newPlane(t testing.TB, machines int) Options {
 
 	_, err = s.EditMachine(ctx, id, store.MachineChange{By: by, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
 	must(t, err)
-	_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: id, Presented: machine.Bearer(key), At: now},
+	_, err = s.UploadLog(ctx, store.LogUpload{Machine: id, Presented: machine.Bearer(key), At: now,
 		RequestedAt: now, DecodeContent: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 	must(t, err)
 

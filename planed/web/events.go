@@ -36,7 +36,7 @@ func (p *Pages) buildMachinePage(ctx context.Context, row *machine.Row) (*machin
 		return nil, err
 	}
 
-	out := &machinePage{shownMachine: shownMachine{Machine: row.View(p.MachinePolicy, p.Store.Epoch(), now)}, More: len(doc.Events) > pageRows}
+	out := &machinePage{Machine: row.View(p.MachinePolicy, p.Store.Epoch(), now), More: len(doc.Events) > pageRows}
 	events := slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return e.Machine == "" && e.At.Before(row.AdmittedAt) })
 	isRecorded := func(end time.Time) bool {
 		if doc.RecordedSince == nil || row.LastCheckIn.IsZero() {

@@ -60,7 +60,7 @@ type releaseMachine struct {
 // newShownRelease shows the machines of the good versions, and those of a version that is being tried. "closed" is as in
 // store.Releases.
 func newShownRelease(r order.Release, closed bool) *shownRelease {
-	shown := &shownRelease{Release: releasestate.Release{Latest: *r.LatestVersion.Release, LatestOnTrial: !closed}, latestRing: newShownRing(r.LatestVersion)}
+	shown := &shownRelease{Latest: *r.LatestVersion.Release, LatestOnTrial: !closed, latestRing: newShownRing(r.LatestVersion)}
 	shown.Scope = shown.latestRing.Scope
 	shown.stranded = map[string][]wire.MachineSortKey{}
 	var floor int64

@@ -66,12 +66,10 @@ func (s *site) shops(n int) map[string]string {
 	}
 
 	_, err = s.store.CheckIn(ctx, store.CheckIn{Machine: batch.Orders[6].MachineID, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
-		CheckIn: machine.CheckIn{
-			Presented:  machine.Bearer(secret.FromString(name(6)).Digest()),
-			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
-			BodyDigest: [16]byte{2},
-			At:         now,
-		}})
+		Presented:  machine.Bearer(secret.FromString(name(6)).Digest()),
+		Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
+		BodyDigest: [16]byte{2},
+		At:         now})
 
 	must(s.t, err)
 	return ids

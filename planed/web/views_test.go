@@ -45,12 +45,10 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 
 	must(s.t, json.Unmarshal([]byte(`{"level":1,"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
 	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
-		CheckIn: machine.CheckIn{
-			Presented:  machine.Bearer(secret.FromString(name).Digest()),
-			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 1},
-			BodyDigest: [16]byte{1},
-			At:         s.clock.Now(),
-		}})
+		Presented:  machine.Bearer(secret.FromString(name).Digest()),
+		Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 1},
+		BodyDigest: [16]byte{1},
+		At:         s.clock.Now()})
 
 	must(s.t, err)
 	return id
@@ -64,12 +62,10 @@ func (s *site) stop(name string) {
 	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{}}
 	must(s.t, json.Unmarshal([]byte(`{"lifecycle":{"state":"stopping","reason":"person"}}`), body))
 	_, err = s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: rows[0].ID, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
-		CheckIn: machine.CheckIn{
-			Presented:  machine.Bearer(secret.FromString(name).Digest()),
-			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
-			BodyDigest: [16]byte{2},
-			At:         s.clock.Now(),
-		}})
+		Presented:  machine.Bearer(secret.FromString(name).Digest()),
+		Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
+		BodyDigest: [16]byte{2},
+		At:         s.clock.Now()})
 	must(s.t, err)
 }
 

@@ -56,7 +56,7 @@ func footprintOf(pid int) footprint {
 	lists, _ := filepath.Glob(dir + "/task/*/children")
 	for _, list := range lists {
 		children, _ := os.ReadFile(list)
-		for _, word := range strings.Fields(string(children)) {
+		for word := range strings.FieldsSeq(string(children)) {
 			child, _ := strconv.Atoi(word)
 			more := footprintOf(child)
 			sum.processes += more.processes

@@ -120,7 +120,7 @@ type machine struct {
 func newMachine(t *testing.T, name string, lists *teamlist.Membership) *machine {
 	key := must(orderformat.NewDecryptionKey())
 	audienceKey := orderformat.AudienceKey{Audience: strings.Repeat(name, 64), EncryptionKey: key.Recipient()}
-	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}}
+	m := &machine{data: t.TempDir(), ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}
 	m.gate = agentorder.Gate{MachineID: func() string { return m.ID }, AudienceKey: audienceKey, Decrypter: key, Verify: agentorder.NewVerifier(m.signers)}
 	must(signers.AddOrUpdate(m.data, []wire.Signer{emergency.key()}, signers.LocalChangeNumber))
 	check(signers.AcceptTeamList(t.Context(), m.data, lists.TeamListWithUpdate(lists.InitialUpdate()), signers.LocalChangeNumber, func(c signers.TeamListChange) error {

@@ -114,8 +114,8 @@ func fill(v reflect.Value, depth int) {
 		fill(value, depth+1)
 		v.SetMapIndex(key, value)
 	case reflect.Struct:
-		for i := range v.NumField() {
-			fill(v.Field(i), depth+1)
+		for _, field := range v.Fields() {
+			fill(field, depth+1)
 		}
 	}
 }

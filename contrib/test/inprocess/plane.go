@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -85,8 +86,8 @@ func NewPlane(t *testing.T) *Plane {
 		var req wire.TokenRequest
 		json.NewDecoder(r.Body).Decode(&req)
 		p.did("token %s %v %g", req.Name, req.Scopes, req.ExpiresS)
-		clitest.AnswerJSON(w, wire.TokenCreated{Secret: "ft_thesecret", Token: wire.Token{Name: req.Name, Owner: "dana", Scopes: req.Scopes,
-			CreatedAt: *clitest.At("2026-01-01T00:00:00Z"), ExpiresAt: *clitest.At("2026-04-01T00:00:00Z")}})
+		clitest.AnswerJSON(w, wire.TokenCreated{Secret: "ft_thesecret", Name: req.Name, Owner: "dana", Scopes: req.Scopes,
+			CreatedAt: *clitest.At("2026-01-01T00:00:00Z"), ExpiresAt: *clitest.At("2026-04-01T00:00:00Z")})
 	})
 
 	mux.HandleFunc("DELETE "+wire.PathTokens+"/{name}", func(w http.ResponseWriter, r *http.Request) {
@@ -247,9 +248,7 @@ func (p *Plane) edit(w http.ResponseWriter, r *http.Request) {
 		p.Machines[i].Name = req.Name
 	}
 
-	for k, v := range req.Set {
-		p.Machines[i].Labels[k] = v
-	}
+	maps.Copy(p.Machines[i].Labels, req.Set)
 
 	for _, k := range req.RemoveKeys {
 		delete(p.Machines[i].Labels, k)

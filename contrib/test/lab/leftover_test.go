@@ -268,7 +268,7 @@ func TestNextLabCleansUpAfterKilledWatcher(t *testing.T) {
 		for _, path := range children {
 			data, err := os.ReadFile(path)
 			must(t, err)
-			for _, pid := range strings.Fields(string(data)) {
+			for pid := range strings.FieldsSeq(string(data)) {
 				cmdline, _ := os.ReadFile("/proc/" + pid + "/cmdline")
 				if strings.Contains(string(cmdline), "fleet-lab-watcher") {
 					n, _ := strconv.Atoi(pid)

@@ -27,7 +27,7 @@ func TestCatalogNamesOnlyRealCommands(t *testing.T) {
 			t.Fatalf("%s is not one of fleet's programs; write other commands without backquotes", words[0])
 		}
 		page := help(t, words[0], words[1:]...)
-		for _, word := range strings.Fields(quoted[1]) {
+		for word := range strings.FieldsSeq(quoted[1]) {
 			if strings.HasPrefix(word, "-") && !strings.Contains(page, " "+word) {
 				t.Errorf("%s has no flag %s", name, word)
 			}

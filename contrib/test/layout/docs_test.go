@@ -146,7 +146,7 @@ func TestCitedRulesExist(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			for _, line := range strings.Split(string(code), "\n") {
+			for line := range strings.SplitSeq(string(code), "\n") {
 				_, comment, found := strings.Cut(line, "//")
 				if !found {
 					continue

@@ -135,7 +135,7 @@ func TestReleasesContinueAcrossVersions(t *testing.T) { // R51
 	w.publish(m, 2)
 	w.offers(w.c.url, m, "v2")
 
-	has := []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v2", Number: 2}}}
+	has := []wire.MachineRelease{{Name: "till", Version: "v2", Number: 2}}
 	w.tellsOld(m, "v2", wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: has})
 	w.batchIs("v2", wire.BatchDone, "done:1")
 	w.offers(w.current, m, "")

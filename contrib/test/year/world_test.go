@@ -52,7 +52,7 @@ type world struct {
 
 func newWorld(t *testing.T, seed int, dir string) *world {
 	return &world{t: t, seed: seed, dice: rand.New(rand.NewPCG(uint64(seed), 0)), dir: dir,
-		model:   model{secrets: map[string]string{}, secretMade: map[string]time.Time{}},
+		secrets: map[string]string{}, secretMade: map[string]time.Time{},
 		network: &network{listeners: map[string]*listener{}},
 		counts:  map[string]int{}, numbers: map[string]int{}}
 }

@@ -9,14 +9,13 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown []string
-		in := &install.Env{Deps: steps.Deps{OnStep: func(s wire.InstallStep) { shown = append(shown, s.Name+" "+s.Status) }}}
+		in := &install.Env{OnStep: func(s wire.InstallStep) { shown = append(shown, s.Name+" "+s.Status) }}
 		attempts := 0
 
 		_, err := retryWhileDeferred(t.Context(), in, time.Minute, func(context.Context) (*wire.InstallResult, error) {

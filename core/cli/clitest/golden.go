@@ -26,7 +26,7 @@ func GoldenTable(t *testing.T, name string, g *termtable.Grid) {
 		}
 	}
 
-	for _, l := range strings.Split(plain.String(), "\n") {
+	for l := range strings.SplitSeq(plain.String(), "\n") {
 		if n := utf8.RuneCountInString(l); n > 80 || strings.HasSuffix(l, " ") {
 			t.Errorf("%s: a line of %d characters: %q", name, n, l)
 		}

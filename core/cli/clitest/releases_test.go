@@ -143,7 +143,7 @@ func cmdAsks(ts *testscript.TestScript, neg bool, args []string) {
 			m.secret = secret.New("fm_")
 		}
 
-		req := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: m.id, CredentialGeneration: 1}, CredentialDigest: m.secret.Digest().Hex(),
+		req := wire.Readmission{MachineID: m.id, CredentialGeneration: 1, CredentialDigest: m.secret.Digest().Hex(),
 			InstallationDigest: secret.FromString(args[0]).Digest().Hex(), ExpiresAt: wire.Time{Time: time.Now().Add(wire.ReadmissionLifetime)}}
 		if req.Signature, err = join.SignReadmission(m.kiosk.signing, p.url, req); err != nil {
 			return err

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/localstate/statetest"
@@ -16,7 +15,7 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 		claims   int
 		obstacle bool
 	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
-		one := imageCopy{ApprovalRequest: join.ApprovalRequest{SerialNumber: "SN-1"}, heldReason: "held"}
+		one := imageCopy{SerialNumber: "SN-1", heldReason: "held"}
 		w := waitingCopies{copies: []imageCopy{one}, teamMachineBySerial: map[string]string{"SN-1": test.holder}, countBySerial: map[string]int{"SN-1": test.claims}}
 		w.attachPendingApprovals(map[string]localstate.Approval{one.FingerprintCode().LookupPart: {MachineName: "kiosk-1"}})
 		if got := w.copies[0]; got.interruptedApproval == nil || (got.heldReason != "") != test.obstacle {
@@ -52,7 +51,7 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 
 	for id, want := range map[string]string{wire.NewMachineID(): "", known: "machine_known"} {
 		for _, begun := range []*localstate.Approval{nil, {MachineName: "kiosk"}} {
-			err := checkAdmitAnswer(p, chosenCopy{imageCopy: imageCopy{interruptedApproval: begun}}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
+			err := checkAdmitAnswer(p, chosenCopy{interruptedApproval: begun}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
 			if fault.CodeOf(err) != want {
 				t.Errorf("resumed %t: got %v, want code %q", begun != nil, err, want)
 			}

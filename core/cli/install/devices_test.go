@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func noNotes(string, ...any) {}
@@ -91,7 +90,7 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	current, retired := join.NewImageKey(), join.NewImageKey()
 	record := func(key join.ImageKey, retired bool) team.Image {
 		opener, _ := key.Verifier()
-		return team.Image{Image: teamdir.Image{Retired: retired}, RequestDecrypter: &opener}
+		return team.Image{Retired: retired, RequestDecrypter: &opener}
 	}
 
 	ask := func(key join.ImageKey, serial string) []byte {

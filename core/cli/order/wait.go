@@ -13,7 +13,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/lookup"
 )
 
 type waitOptions struct {
@@ -62,7 +61,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 
 	targets := make([]batch.Target, len(found.Orders))
 	for i, o := range found.Orders {
-		targets[i] = batch.Target{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
+		targets[i] = batch.Target{ID: o.Machine, Name: o.MachineName, Order: o}
 	}
 
 	report := follow.NewReport(c, follow.MachinesOf(targets), true, false)

@@ -171,7 +171,7 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 		ReportAgeS: report.CheckInAgeS, Incomplete: report.Incomplete}
 	for _, s := range report.Signers {
 		narrowed := s.Kind == wire.SignerOrdersOnly || s.Kind == wire.SignerLimited
-		doc.Signers = append(doc.Signers, listedSigner{Signer: wire.Signer{Fingerprint: s.Fingerprint, OrdersOnly: narrowed}, Kind: s.Kind})
+		doc.Signers = append(doc.Signers, listedSigner{Fingerprint: s.Fingerprint, OrdersOnly: narrowed, Kind: s.Kind})
 	}
 
 	return doc, nil

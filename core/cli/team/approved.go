@@ -28,7 +28,7 @@ func QueueListsForNewMachines(ctx context.Context, c *factory.Call, p *localstat
 		return err
 	}
 
-	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{FullList: *list, ListChain: inForce},
+	s := &syncRun{opts: new(syncOptions), plane: p, FullList: *list, ListChain: inForce,
 		signerChangeNumberFlag: agentmaint.NewChangeTimestampFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent

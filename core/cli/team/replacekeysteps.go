@@ -249,7 +249,7 @@ func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces str
 // having a removed author.
 func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c := r.call
-	removal := &removeOptions{Removal: team.Removal{MemberName: r.Member, Fingerprint: r.OldFingerprint}}
+	removal := &removeOptions{MemberName: r.Member, Fingerprint: r.OldFingerprint}
 	if !r.plane.Team().MemberList.IsFormerKey(r.OldFingerprint) { // if the key is already removed, it may have been stolen, so do not keep its work
 		releasecmd.RecordVersionVerdicts(ctx, c, "", r.OldFingerprint)
 		if _, err := removal.adoptGoodVersions(ctx, c, []string{r.OldFingerprint}); err != nil {

@@ -22,7 +22,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := &removeOptions{Removal: team.Removal{MemberName: "ira"}}
+				r := &removeOptions{MemberName: "ira"}
 				r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "awake"})
 				start := time.Now()
 				staleAccess, err := r.pollStaleAccess(t.Context(), func() (team.StaleAccess, error) {

@@ -35,8 +35,8 @@ func longChain(t *testing.T) (states []*teamlist.Membership) {
 		t.Fatal(err)
 	}
 
-	list := teamlist.List{TeamID: strings.Repeat("A", 26), VersionNumber: 1, TeamAgeKey: teamKey.PublicKey()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}}
+	list := teamlist.List{TeamID: strings.Repeat("A", 26), VersionNumber: 1, TeamAgeKey: teamKey.PublicKey(),
+		Members: []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}}}
 	for i := range 2000 {
 		list.KeptOutsideKeys = append(list.KeptOutsideKeys, fmt.Sprintf("SHA256:%042dA", i))
 	}

@@ -145,7 +145,7 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 
 	list := p.MemberLists().Flatten(inForce)
 	list.ReplaceOtherChain = opts.TakeOver
-	s := &syncRun{ListDelivery: team.ListDelivery{FullList: list, ListChain: inForce}, opts: opts, call: c, plane: p,
+	s := &syncRun{FullList: list, ListChain: inForce, opts: opts, call: c, plane: p,
 		oldAuthorizedKeysSetting: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(),
 		signerChangeNumberFlag: agentmaint.NewChangeTimestampFlag()}
 	if opts.AuthorizedKeysSet {

@@ -117,7 +117,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 		nc.Write([]byte(upgraded + wire.HeaderSession + ": " + id + "\r\n" + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next()
 		nc.Write(frame.AppendJSON(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: id}), frame.Exit,
-			frame.ExitStatus{SessionExit: wire.SessionExit{Code: 7}}))
+			frame.ExitStatus{Code: 7}))
 	})
 
 	got, exit, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
@@ -169,7 +169,7 @@ func TestClientWithInputGetsExitCodeOfEndedSession(t *testing.T) { // R34
 
 		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: "s_1", State: wire.SessionExited, EndOffset: 7}))
 		nc.Write(frame.AppendJSON(frame.AppendData(nil, frame.Stdout, 4, []byte("two")),
-			frame.Exit, frame.ExitStatus{OutputEndOffset: 7, SessionExit: wire.SessionExit{Code: 3}}))
+			frame.Exit, frame.ExitStatus{OutputEndOffset: 7, Code: 3}))
 	})
 
 	var out bytes.Buffer

@@ -34,7 +34,7 @@ const maxEventBytes = 128 << 10
 // watch. If the connection is lost, Watch reconnects and continues after the last event. If the agent has already
 // discarded the events that follow, the agent sends the event wire.WatchOverflow.
 func (c *Client) Watch(ctx context.Context, w WatchOptions, each func(wire.WatchEvent) error) error {
-	s := &watcher{client: c, WatchOptions: w, onEvent: each, reconnectLoop: reconnectLoop{reconnectTimeout: w.ReconnectTimeout, onNotice: w.OnNotice}}
+	s := &watcher{client: c, WatchOptions: w, onEvent: each, reconnectTimeout: w.ReconnectTimeout, onNotice: w.OnNotice}
 	return s.run(ctx, func() (bool, error) {
 		before := s.ResumeToken
 		err := s.watchOneConn(ctx)

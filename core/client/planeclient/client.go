@@ -371,8 +371,7 @@ func IsUnanswered(err error) bool {
 // unreachableError returns the error for a request that got no complete response. Its text contains the
 // cause.
 func (c *Client) unreachableError(err error) error {
-	var ue *url.Error
-	if errors.As(err, &ue) {
+	if ue, ok := errors.AsType[*url.Error](err); ok {
 		err = ue.Err
 	}
 	if errors.Is(err, context.Canceled) {

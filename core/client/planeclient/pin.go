@@ -101,8 +101,7 @@ func fetchPinnedRoot(ctx context.Context, plane, pin string, via proxy.Setting, 
 
 	resp, err := t.RoundTrip(req) // only the TLS handshake matters; the HTTP status is ignored
 	if err != nil {
-		var f *fault.Error
-		if errors.As(err, &f) {
+		if f, ok := errors.AsType[*fault.Error](err); ok {
 			return "", f
 		}
 		return "", fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", plane, cmp.Or(proxy.AsProxyError(err), err))

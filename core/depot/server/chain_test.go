@@ -36,8 +36,8 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{admin("dana", dana), admin("ada", laptop)}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(),
+		Members: []teamlist.Member{admin("dana", dana), admin("ada", laptop)}}
 	first, err := teamlist.SignList(list, memberKey{dana})
 	must(t, err)
 
@@ -109,8 +109,8 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(f.signer.PublicKey()).PublicKey}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(),
+		Members: []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(f.signer.PublicKey()).PublicKey}}}}
 	head, err := teamlist.SignList(list, memberKey{f.signer})
 	must(t, err)
 

@@ -40,14 +40,14 @@ func newStoredTeam(t *testing.T) storedTeam {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(), DirectoryCarrier: teamlist.CarrierDepot}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(), DirectoryCarrier: teamlist.CarrierDepot,
 
-	list.Members = []teamlist.Member{
-		{Name: "dana", Admin: true, Keys: lines(f.admin, nil)},
-		{Name: "mo", Keys: lines(f.member, nil)},
-		{Name: "ci", Keys: lines(f.job, &wire.SignerLimits{ValidUntil: wire.Time{Time: time.Now().Add(10 * time.Minute)}})},
-		{Name: "board", Keys: lines(f.viewer, &wire.SignerLimits{ViewOnly: true})},
-	}
+		Members: []teamlist.Member{
+			{Name: "dana", Admin: true, Keys: lines(f.admin, nil)},
+			{Name: "mo", Keys: lines(f.member, nil)},
+			{Name: "ci", Keys: lines(f.job, &wire.SignerLimits{ValidUntil: wire.Time{Time: time.Now().Add(10 * time.Minute)}})},
+			{Name: "board", Keys: lines(f.viewer, &wire.SignerLimits{ViewOnly: true})},
+		}}
 
 	f.first, err = teamlist.SignList(list, memberKey{f.admin})
 	must(t, err)

@@ -68,11 +68,11 @@ func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 	must(t, err)
 	limited := signerfile.FullAccessSigner(job.PublicKey())
 	limited.Limits = &wire.SignerLimits{AllowedCommands: [][]string{{"true"}}, PublishableReleases: []string{"till"}}
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{
-		{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(admin.PublicKey()).PublicKey}},
-		{Name: "ci", Keys: []string{strings.TrimSpace(string(signerfile.Format([]wire.Signer{limited})))}},
-	}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(),
+		Members: []teamlist.Member{
+			{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(admin.PublicKey()).PublicKey}},
+			{Name: "ci", Keys: []string{strings.TrimSpace(string(signerfile.Format([]wire.Signer{limited})))}},
+		}}
 
 	first, err := teamlist.SignList(list, memberKey{admin})
 	must(t, err)

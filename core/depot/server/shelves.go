@@ -257,8 +257,8 @@ func (s *shelves) removeAt(i int) error {
 func (s *shelves) removeExpired(now time.Time) (last error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := len(s.sortedObjects) - 1; i >= 0; i-- {
-		if !s.sortedObjects[i].expired(now) {
+	for i, v := range slices.Backward(s.sortedObjects) {
+		if !v.expired(now) {
 			continue
 		}
 		if err := s.removeAt(i); err != nil {

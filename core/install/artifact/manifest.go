@@ -26,6 +26,7 @@ import (
 	"io"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 
@@ -124,12 +125,7 @@ var platforms = []string{"linux/amd64", "linux/arm64", "linux/arm", "darwin/amd6
 
 // SupportedPlatform reports whether fleet runs on the platform.
 func SupportedPlatform(goos, goarch string) bool {
-	for _, p := range platforms {
-		if p == goos+"/"+goarch {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(platforms, goos+"/"+goarch)
 }
 
 // Architectures returns the GOARCH values that fleet supports on an operating system.

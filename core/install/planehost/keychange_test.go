@@ -64,7 +64,7 @@ func TestKeyStepsNeverExposeNewSecret(t *testing.T) { // R63
 	for handover := range 16 {
 		t.Run(fmt.Sprint("a colleague continues after step ", handover), func(t *testing.T) {
 			r := KeyChange{Old: &old}
-			m := &model{KeyState: KeyState{ServerKeys: old}, certified: map[string]string{},
+			m := &model{ServerKeys: old, certified: map[string]string{},
 				here: map[string]*WorkstationKeys{"mo": {KnowsRoot: true, KnowsDepotPin: true}, "ivy": {KnowsRoot: true, KnowsDepotPin: true}}}
 			for n := 0; ; n++ {
 				admin := map[bool]string{true: "mo", false: "ivy"}[n < handover]

@@ -96,8 +96,8 @@ func TestUpdateNowWaitsOnlyForOrdersAndWorkspaces(t *testing.T) { // R4
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				a := working{session: c.session, until: began.Add(time.Minute)}
-				a.status = wire.AgentStatus{ActiveSessions: 2, BusyWorkspaces: c.workspaces}
+				a := working{session: c.session, until: began.Add(time.Minute),
+					status: wire.AgentStatus{ActiveSessions: 2, BusyWorkspaces: c.workspaces}}
 				inst := &Installation{Conn: toAgent{agent: inSessionAgent{a, "own"}}}
 
 				inst.awaitIdleExceptSessions(t.Context(), func(wire.InstallStep) {})

@@ -186,7 +186,7 @@ func (h *Host) lookPath(name string) (string, error) {
 		return p, nil
 	}
 
-	for _, dir := range strings.Split(h.PathEnvOverride, ":") {
+	for dir := range strings.SplitSeq(h.PathEnvOverride, ":") {
 		p := path.Join(dir, name)
 		if st, err := os.Stat(p); err == nil && st.Mode().IsRegular() && st.Mode().Perm()&0o111 != 0 {
 			return p, nil

@@ -49,7 +49,7 @@ func must[T any](value T, err error) T {
 func newTeam() *Membership {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	list := List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: must(age.GenerateX25519Identity()).Recipient().String(),
-		Roster: Roster{Members: []Member{dana.member(true), ada.member(true), mo.member(false)}}}
+		Members: []Member{dana.member(true), ada.member(true), mo.member(false)}}
 	first := must(SignList(list, dana))
 	return must(FromTrustedUpdate(Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []SignedFile{first.File}}))
 }

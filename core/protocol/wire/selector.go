@@ -30,15 +30,15 @@ func ParseSelector(s string) (Selector, error) {
 	}
 
 	var sel Selector
-	for _, part := range strings.Split(s, ",") {
+	for part := range strings.SplitSeq(s, ",") {
 		k, v, ok := strings.Cut(part, "=")
 		if !ok {
 			return nil, fmt.Errorf("%q is not a condition of the form k=v or k!=v", part)
 		}
 
 		t := SelectorTerm{Key: k, Value: strings.TrimPrefix(v, "=")}
-		if strings.HasSuffix(k, "!") {
-			t.Key, t.Negated = strings.TrimSuffix(k, "!"), true
+		if before, ok0 := strings.CutSuffix(k, "!"); ok0 {
+			t.Key, t.Negated = before, true
 			t.Value = v
 		}
 

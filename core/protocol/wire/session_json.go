@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/json"
+	"maps"
 	"unicode/utf8"
 )
 
@@ -37,9 +38,7 @@ func (r SessionRequest) MarshalJSON() ([]byte, error) {
 		}
 		if x.EnvB64 == nil {
 			x.EnvB64, x.Env = map[string][]byte{}, map[string]string{}
-			for k, v := range r.Env {
-				x.Env[k] = v
-			}
+			maps.Copy(x.Env, r.Env)
 		}
 		x.EnvB64[k] = []byte(v)
 		delete(x.Env, k)

@@ -32,7 +32,7 @@ func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet runs the command without a shell; to use one:\n      fleet exec web-1 --dir app -- sh -c 'ls | wc -l'\n",
 		"lss":        "fleet: web-1: no such program\n",
 	} {
-		exit, said := execEndingWith(word, frame.ExitStatus{SessionExit: wire.SessionExit{Code: 127, StartError: "no such program"}})
+		exit, said := execEndingWith(word, frame.ExitStatus{Code: 127, StartError: "no such program"})
 		if exit != 127 || said != want {
 			t.Errorf("%s: exit %d, %q", word, exit, said)
 		}

@@ -155,8 +155,7 @@ type MachineFunc func(ctx context.Context, o *MachineCall) (Outcome, error)
 // OutcomeFromExitError converts the result of a command that has printed its output, including its exit code, to a
 // fanout.Outcome.
 func OutcomeFromExitError(err error) (Outcome, error) {
-	var exit *command.SilentExit
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*command.SilentExit](err); ok {
 		return Outcome{ExitCode: exit.Status, AlreadyPrinted: true}, nil
 	}
 	return Outcome{AlreadyPrinted: true}, err

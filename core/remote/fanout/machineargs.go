@@ -111,7 +111,7 @@ func (w *MachineArgs) AddFromStdin(c *command.Call) error {
 
 	for _, line := range lines {
 		line, _, _ = strings.Cut(line, "#")
-		for _, word := range strings.Fields(line) {
+		for word := range strings.FieldsSeq(line) {
 			if err := w.expandAndAdd(word); err != nil {
 				return err
 			}

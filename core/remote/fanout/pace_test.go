@@ -61,7 +61,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 			report := NewReporter(factory.CallOf(call), machines, Layout{})
-			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, CanaryCount: c.canary}}
+			selection := &Selection{Parallel: 8, MaxFailed: c.maxFailed, CanaryCount: c.canary}
 			selection.Spec.IsNotAttemptedError = func(err error) bool { return err == io.ErrClosedPipe }
 			began := time.Now()
 

@@ -139,7 +139,7 @@ func (p *proxy) runSession(ctx context.Context, s *session) error {
 	exit, err := p.followSession(ctx, s)
 	switch {
 	case attach.IsOutputClosed(err):
-		exit = &frame.ExitStatus{SessionExit: wire.SessionExit{Signal: "PIPE"}}
+		exit = &frame.ExitStatus{Signal: "PIPE"}
 		err = nil
 	case err != nil:
 	case exit.SessionHostGone, exit.EndedByShutdown:
@@ -149,7 +149,7 @@ func (p *proxy) runSession(ctx context.Context, s *session) error {
 	}
 	if err != nil {
 		s.note(p.Describe(err))
-		exit = &frame.ExitStatus{SessionExit: wire.SessionExit{Code: fault.ExecFailure}}
+		exit = &frame.ExitStatus{Code: fault.ExecFailure}
 	}
 
 	s.CloseWrite()

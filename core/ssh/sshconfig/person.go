@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -27,8 +28,8 @@ func (r Resolver) environ() []string {
 
 // lookupVariable looks up name in environ. If there are several entries, the last one wins, as in os/exec.
 func lookupVariable(environ []string, name string) (value string, set bool) {
-	for i := len(environ) - 1; i >= 0; i-- {
-		if v, ok := strings.CutPrefix(environ[i], name+"="); ok {
+	for _, e := range slices.Backward(environ) {
+		if v, ok := strings.CutPrefix(e, name+"="); ok {
 			return v, true
 		}
 	}

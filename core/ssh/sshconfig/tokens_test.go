@@ -135,7 +135,7 @@ func TestTokensAgreeWithSSH(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, token := range strings.Split("%% %C %d %h %i %j %k %L %l %n %p %r %u", " ") {
+	for token := range strings.SplitSeq("%% %C %d %h %i %j %k %L %l %n %p %r %u", " ") {
 		out, err := exec.CommandContext(t.Context(), "ssh", "-G", "-F", "/dev/null", "-J",
 			"one,u@two:7", "-o", "HostName=h.example", "-o", "User=ann", "-o", "Port=2001",
 			"-o", "HostKeyAlias=k", "-o", "ControlPath=/x/"+token, "box").Output()

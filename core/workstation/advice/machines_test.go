@@ -20,7 +20,7 @@ func TestRevivedCredentialHasRemedyInEveryState(t *testing.T) { // R20
 		{wire.Absent, false, []string{"delete"}},
 		{wire.Absent, true, []string{"show", "rotate", "delete"}},
 	} {
-		m := exampleMachine{Machine: wire.Machine{Presence: c.presence, CloneSuspected: c.suspected}, nameOrIDArg: "db", idArg: "m_db"}
+		m := exampleMachine{Presence: c.presence, CloneSuspected: c.suspected, nameOrIDArg: "db", idArg: "m_db"}
 		var got []string
 		for _, step := range new(Facts).revivedCredentialSteps(m) {
 			if words := strings.Fields(step.Command); len(words) > 1 {
@@ -55,7 +55,7 @@ func TestStuckMachineNamesOrderThatMissedItsWindow(t *testing.T) {
 }
 
 func TestMachineApprovedOnPageGetsItsRemainingSteps(t *testing.T) { // R7
-	m := exampleMachine{Machine: wire.Machine{Labels: map[string]string{"role": "till"}}, nameOrIDArg: "kiosk"}
+	m := exampleMachine{Labels: map[string]string{"role": "till"}, nameOrIDArg: "kiosk"}
 	const save = "fleet team save --all"
 	onPage := []string{"fleet host audience kiosk ADDRESS", "fleet team sync kiosk", "fleet label kiosk role=till"}
 	for _, c := range []struct {

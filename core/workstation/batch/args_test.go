@@ -20,7 +20,7 @@ func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 	}
 
 	recordOf := func(w orderspec.Work) wire.BatchRecord {
-		return (&teamRecord{Submission: Submission{Work: w}}).toBatchRecord()
+		return (&teamRecord{Work: w}).toBatchRecord()
 	}
 	usual := orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: orderspec.DefaultExpiry}
 	for field := range reflect.TypeFor[orderspec.Work]().Fields() {
@@ -69,8 +69,8 @@ func setExample(t *testing.T, v reflect.Value) {
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		setExample(t, v.Index(0))
 	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			setExample(t, v.Field(i))
+		for _, field := range v.Fields() {
+			setExample(t, field)
 		}
 	default:
 		t.Fatalf("no example for %s", v.Type())

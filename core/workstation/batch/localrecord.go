@@ -26,15 +26,14 @@ func (p *Plan) writeLocalRecords(now time.Time) []*pendingRecord {
 	var records []*pendingRecord
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		r := &pendingRecord{hasEarlierSameID: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
+		r := &pendingRecord{hasEarlierSameID: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files,
 			BatchID:           p.request.BatchID,
 			Submitter:         cmp.Or(p.request.RetriedBatchOwner, plane.Login().Person()),
 			SubmittedAt:       now,
 			FirstRoundOrderID: job.FirstRoundOrderID,
 			OrderID:           orderspec.OrderIDForRound(job.FirstRoundOrderID, p.request.RetryRound),
 			Filter:            job.Filter,
-			Work:              job.Work,
-		}}}
+			Work:              job.Work}}
 
 		job.SecretInputs.storeDigestsIn(&r.Submission)
 		r.orders = slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool { return po.job != job })

@@ -6,7 +6,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/localstate"
-	"fleet.example/fleet/core/workstation/lookup"
 )
 
 func TestSecretsAreWithheldFromUnconfirmedMachine(t *testing.T) { // R7, R48
@@ -16,7 +15,7 @@ func TestSecretsAreWithheldFromUnconfirmedMachine(t *testing.T) { // R7, R48
 	for flag, job := range map[string]*Job{"--env-file": {HasSecretEnv: true}, "--each": {EachSource: each}} {
 		for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 			c := &Client{Finder: &Finder{Plane: r.plane}, PreviewLabelsByMachine: map[string]map[string]string{r.machine: {label: "x"}}}
-			po := &PendingOrder{Machine: lookup.Machine{ID: r.machine, Name: "web"}, job: job}
+			po := &PendingOrder{ID: r.machine, Name: "web", job: job}
 			if err := c.checkAndAttachSecrets(po); (err == nil) != want {
 				t.Errorf("%s, label %s: got %v", flag, label, err)
 			}

@@ -24,15 +24,14 @@ func newStore(t *testing.T) *Store {
 }
 
 func submissionOf(batch, machine string, argv []wire.Exact) *LocalRecord {
-	return &LocalRecord{Submission: Submission{
+	return &LocalRecord{
 		BatchID:           batch,
 		Submitter:         "dana",
 		SubmittedAt:       time.Now(),
 		FirstRoundOrderID: batch,
 		OrderID:           batch,
 		OrderedMachineIDs: []string{machine},
-		Work:              orderspec.Work{Argv: argv},
-	}}
+		Work:              orderspec.Work{Argv: argv}}
 }
 
 func commandOf(store *Store, machine, id string) []wire.Exact {
@@ -98,7 +97,7 @@ func TestRecordStoresOnlyPathsThatThisComputerChose(t *testing.T) { // R52
 		t.Fatal(err)
 	}
 	for want, files := range map[string]LocalFiles{`"files":["key",""]`: {}, `"files":["/own/key"]`: NewLocalFiles("/own/key")} {
-		r := LocalRecord{Submission: Submission{Work: foreign}, Files: files}
+		r := LocalRecord{Work: foreign, Files: files}
 		if text, err := json.Marshal(r.toStored()); err != nil || !strings.Contains(string(text), want) || strings.Count(string(text), `"files"`) != 1 {
 			t.Errorf("want %s, got %s: %v", want, text, err)
 		}

@@ -61,8 +61,8 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 	shared, err := depot.NewAgeKey()
 	must(errors.Join(signerErr, ownErr, err))
 	key := adminKey{signer: signer}
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: shared.PublicKey()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: shared.PublicKey(),
+		Members: []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}}}
 	first, err := teamlist.SignList(list, key)
 	must(err)
 

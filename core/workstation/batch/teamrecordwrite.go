@@ -99,7 +99,7 @@ func (p *Plan) buildTeamRecord(job *Job, sample *wire.Order, now time.Time) (*te
 			continue
 		}
 
-		selected := selectedMachine{MachineSortKey: wire.MachineSortKey{Name: po.Name, ID: po.ID}}
+		selected := selectedMachine{Name: po.Name, ID: po.ID}
 		if po.plaintextOrder != nil {
 			ticket, err := po.audienceKey.ResultTicket(po.plaintextOrder, nil)
 			if err != nil {

@@ -13,10 +13,10 @@ import (
 
 func TestNext(t *testing.T) { // R62
 	now := time.Unix(1e9, 0)
-	in := func(state string) Status { return Status{OrderRecord: wire.OrderRecord{State: state}} }
+	in := func(state string) Status { return Status{State: state} }
 	ended := func(ago time.Duration, earlier int) Status {
 		at := &wire.Time{Time: now.Add(-ago)}
-		return Status{OrderRecord: wire.OrderRecord{State: wire.OrderDone, Exit: new(0), StartedAt: at, EndedAt: at}, Earlier: earlier}
+		return Status{State: wire.OrderDone, Exit: new(0), StartedAt: at, EndedAt: at, Earlier: earlier}
 	}
 	failed := ended(0, 0)
 	failed.Exit = new(1)

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -41,8 +42,8 @@ type settingsFile struct {
 // SettingKeys returns the keys of config.toml.
 func SettingKeys() (keys []string) {
 	schema := reflect.TypeFor[settingsFile]()
-	for i := range schema.NumField() {
-		keys = append(keys, schema.Field(i).Tag.Get("toml"))
+	for field := range schema.Fields() {
+		keys = append(keys, field.Tag.Get("toml"))
 	}
 	return keys
 }
@@ -116,15 +117,15 @@ func LoadSettings(d Dirs) (map[string]string, error) {
 func LoadSettingsWithSources(d Dirs) (values, from map[string]string, err error) {
 	values, from = map[string]string{}, map[string]string{}
 	files := d.ConfigFiles()
-	for i := len(files) - 1; i >= 0; i-- {
-		f, err := readSettingsFile(d, files[i])
+	for _, file := range slices.Backward(files) {
+		f, err := readSettingsFile(d, file)
 		if err != nil {
 			return nil, nil, err
 		}
 
 		set := func(name string, v *string) {
 			if v != nil {
-				values[name], from[name] = *v, files[i]
+				values[name], from[name] = *v, file
 			}
 		}
 

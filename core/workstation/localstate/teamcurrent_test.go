@@ -59,8 +59,8 @@ func firstListInForce(t *testing.T) *teamlist.Membership {
 		t.Fatal(err)
 	}
 
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(key.PublicKey()).PublicKey}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(),
+		Members: []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(key.PublicKey()).PublicKey}}}}
 	first, err := teamlist.SignList(list, adminKey{key})
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -79,7 +78,7 @@ func (p *Plan) markNotBegunOnError(machines []*history.Machine) *Plan {
 		if err != nil && len(sent.Targets) == 0 {
 			notBegun := fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: %s", fault.Of(err).Msg)
 			for _, m := range machines {
-				sent.Targets = append(sent.Targets, batch.Target{Machine: lookup.Machine{ID: m.ID, Name: m.DisplayName()}, Err: notBegun})
+				sent.Targets = append(sent.Targets, batch.Target{ID: m.ID, Name: m.DisplayName(), Err: notBegun})
 			}
 		}
 		return sent, err

@@ -71,7 +71,7 @@ func (s *Snapshot) PlanRollbackInNewWindow(ctx context.Context, r *history.Relea
 		return nil, err
 	}
 
-	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
+	plan := &Plan{Version: d.Version.Mark()}
 	plan.addBatchToPreview(r, ready)
 	plan.AddUnselected(r)
 

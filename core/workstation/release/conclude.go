@@ -40,7 +40,7 @@ func (s *Snapshot) ConcludeAndPrune(ctx context.Context, sent SentBatch) (c Conc
 	}
 
 	if others := planner.MachinesDroppedByOnlyFlag(r, v); len(others) > 0 {
-		if c.UnselectedRemovalResults, err = fresh.syncOne(ctx, r, SyncOptions{SyncRequest: planner.SyncRequest{OnlyMachines: others}}); err != nil {
+		if c.UnselectedRemovalResults, err = fresh.syncOne(ctx, r, SyncOptions{OnlyMachines: others}); err != nil {
 			return c, err
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
@@ -113,7 +112,7 @@ func (s *Snapshot) adoptRevisionsAndSync(ctx context.Context, r *history.Release
 		return nil, err
 	}
 
-	return fresh.Sync(ctx, SyncOptions{SyncRequest: planner.SyncRequest{AdoptedVersions: kept}})
+	return fresh.Sync(ctx, SyncOptions{AdoptedVersions: kept})
 }
 
 func (s *Snapshot) signVerdictAgain(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {

@@ -55,7 +55,7 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 		return nil, err
 	}
 
-	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), Selection: d.OrderBody.Machines}}
+	plan := &Plan{Version: d.Version.Mark(), Selection: d.OrderBody.Machines}
 	plan.addBatchToPreview(r, ready)
 	plan.AddEntryChangeWarnings(r, s.entrySetReader(ctx, r), d)
 	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.publish(ctx, r, ready) }

@@ -23,7 +23,7 @@ func (p *Plan) Apply(ctx context.Context) (SentBatch, error) { return p.apply(ct
 
 // emptyPlan returns a plan that submits no order.
 func emptyPlan(version wire.ReleaseMark) *Plan {
-	return &Plan{Preview: planner.Preview{Version: version}, apply: func(context.Context) (SentBatch, error) { return SentBatch{Version: version}, nil }}
+	return &Plan{Version: version, apply: func(context.Context) (SentBatch, error) { return SentBatch{Version: version}, nil }}
 }
 
 // addBatchToPreview adds the outcome for each machine of a prepared batch to the preview, along with the batch's warnings.

@@ -21,7 +21,7 @@ func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repe
 		return nil, err
 	}
 
-	plan := &Plan{Preview: planner.Preview{Version: repeat.Version.Mark()}}
+	plan := &Plan{Version: repeat.Version.Mark()}
 	plan.addBatchToPreview(r, ready)
 	plan.Warnings = append(plan.Warnings, repeat.IgnoredWindowWarnings()...)
 	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.sendRepetition(ctx, r, repeat, ready) }

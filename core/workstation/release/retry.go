@@ -24,7 +24,7 @@ func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.RetryScope, opts 
 		return nil, err
 	}
 
-	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
+	plan := &Plan{Version: d.Version.Mark()}
 	if len(d.Machines) == 0 {
 		plan.apply = func(context.Context) (SentBatch, error) {
 			return SentBatch{Version: *live.About.Release, BatchName: live.ID, revisionNumber: d.Version.Number}, nil

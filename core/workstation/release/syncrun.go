@@ -81,7 +81,7 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 
 	for _, c := range s.syncPlan.Cancellations {
 		s.preview.AddOutcome(c.Machine,
-			planner.Outcome{Effect: planner.Effect{Action: c.Action, ToVersion: c.OrderToCancel.Release.Version, Reason: string(c.Reason)}})
+			planner.Outcome{Action: c.Action, ToVersion: c.OrderToCancel.Release.Version, Reason: string(c.Reason)})
 	}
 
 	if moveErr != nil { // the cancellations above still apply, so that no order delivers an old secret

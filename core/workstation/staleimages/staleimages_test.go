@@ -7,20 +7,19 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26
 	day := func(n int) wire.Time { return wire.Time{Time: time.Date(2026, 1, n, 0, 0, 0, 0, time.UTC)} }
 	token := func(name, key string, made int) wire.ImageToken {
-		return wire.ImageToken{ImageTokenRequest: wire.ImageTokenRequest{ImageName: name, ImagePublicKey: key}, CreatedAt: day(made)}
+		return wire.ImageToken{ImageName: name, ImagePublicKey: key, CreatedAt: day(made)}
 	}
 
 	all := activeImages([]team.Image{
-		{Image: teamdir.Image{Name: "old", SigningKey: "1", MadeAt: day(1).Time}},
-		{Image: teamdir.Image{Name: "new", SigningKey: "2", MadeAt: day(1).Time}},
-		{Image: teamdir.Image{Name: "retired", SigningKey: "3", MadeAt: day(1).Time, Retired: true}},
-		{Image: teamdir.Image{Name: "rebuilt", SigningKey: "4", MadeAt: day(1).Time}},
+		{Name: "old", SigningKey: "1", MadeAt: day(1).Time},
+		{Name: "new", SigningKey: "2", MadeAt: day(1).Time},
+		{Name: "retired", SigningKey: "3", MadeAt: day(1).Time, Retired: true},
+		{Name: "rebuilt", SigningKey: "4", MadeAt: day(1).Time},
 	}, []wire.ImageToken{token("new", "2", 1), token("retired", "3", 1), token("rebuilt", "5", 3)})
 
 	all = append(all, joinFile{name: "a", machineID: "a", createdAt: day(1).Time}, joinFile{name: "b", machineID: "b", createdAt: day(1).Time, hasJoinToken: true})

@@ -36,7 +36,7 @@ func openMirror(deps Deps, team, dir string, at depot.Location) (*mirror, error)
 		return nil, err
 	}
 
-	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxInStateDir(state)}}
+	m := &mirror{Dir: dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxInStateDir(state)}
 	m.PrivateKeys = func() ([]*depot.AgeKey, error) {
 		if deps.Plane == nil {
 			return localDecryptionKeys(deps.Dirs, nil)

@@ -23,7 +23,7 @@ func (k publicOnly) PublicKey() (ssh.PublicKey, error) {
 }
 
 func editorOf(v teamdir.View) *Editor {
-	return &Editor{Writer: teamdir.Writer{Accepted: &teamdir.AcceptedState{View: v}}, deps: Deps{SigningKey: publicOnly{line: keyLineOf("dana", "")}}}
+	return &Editor{Accepted: &teamdir.AcceptedState{View: v}, deps: Deps{SigningKey: publicOnly{line: keyLineOf("dana", "")}}}
 }
 
 func TestOnlyListedKeyOfAdministratorEditsList(t *testing.T) { // R46

@@ -19,7 +19,7 @@ func TestOnlyCurrentPatchRightReadsFiles(t *testing.T) { // R53
 	} {
 		limits := &wire.SignerLimits{AllowedScripts: []wire.AllowedScript{signerfile.PatchRight}, PublishableReleases: []string{"till"}, AllowFiles: true}
 		change(limits)
-		if got := mayReadReleaseFiles(teamlist.Key{Signer: wire.Signer{Limits: limits}}, "till", now); got != (name == "valid") {
+		if got := mayReadReleaseFiles(teamlist.Key{Limits: limits}, "till", now); got != (name == "valid") {
 			t.Errorf("%s: got allowed %t", name, got)
 		}
 	}

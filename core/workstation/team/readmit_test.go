@@ -23,7 +23,7 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 	own, _ := machinekey.Derive(secret.New(""), "own")
 	oneTime, _ := machinekey.Derive(secret.New(""), "one-time")
 
-	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: id, CredentialGeneration: 2}, CredentialDigest: "credential",
+	request := wire.Readmission{MachineID: id, CredentialGeneration: 2, CredentialDigest: "credential",
 		InstallationDigest: "installation", ExpiresAt: wire.Time{Time: now.Add(wire.ReadmissionLifetime)}}
 	signed := func(key *machinekey.Key, url string, change func(*wire.Readmission)) wire.Readmission {
 		req := request
@@ -112,7 +112,7 @@ func TestForgottenMachines(t *testing.T) { // R57
 	now := time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
 	id := wire.NewMachineID()
 	own, _ := machinekey.Derive(secret.New(""), "own")
-	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: id, CredentialGeneration: 3}, ExpiresAt: wire.Time{Time: now.Add(time.Minute)}}
+	request := wire.Readmission{MachineID: id, CredentialGeneration: 3, ExpiresAt: wire.Time{Time: now.Add(time.Minute)}}
 	request.Signature, _ = join.SignReadmission(own, url, request)
 
 	recorded := teamdir.Machine{ID: id, SigningKey: own.Public()}

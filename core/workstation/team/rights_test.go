@@ -10,7 +10,7 @@ import (
 )
 
 func limitedTo(limits wire.SignerLimits) teamlist.Key {
-	return teamlist.Key{Signer: wire.Signer{OrdersOnly: true, Limits: &limits}}
+	return teamlist.Key{OrdersOnly: true, Limits: &limits}
 }
 
 func TestGainsOfMember(t *testing.T) { // R46
@@ -63,7 +63,7 @@ func TestGainsOfMember(t *testing.T) { // R46
 
 func TestGainsOfMemberWithDifferentKeys(t *testing.T) { // R46
 	full := func(fingerprint string) teamlist.Key {
-		return teamlist.Key{Signer: wire.Signer{Fingerprint: fingerprint}}
+		return teamlist.Key{Fingerprint: fingerprint}
 	}
 	phone := limitedTo(wire.SignerLimits{ViewOnly: true})
 	phone.Fingerprint = "phone"

@@ -246,7 +246,7 @@ func newestUnforkedList(chain *teamlist.Chain, start *teamlist.SignedList) *team
 }
 
 func (v *View) setCurrentList(head *teamlist.SignedList, chain *teamlist.Chain) {
-	v.MemberList = List{Header: Header{Kind: KindList, TeamID: head.TeamID, SequenceNumber: head.VersionNumber}, Roster: head.Roster}
+	v.MemberList = List{Kind: KindList, TeamID: head.TeamID, SequenceNumber: head.VersionNumber, Roster: head.Roster}
 	v.ListDigest = string(head.Digest)
 	v.ListSigner = head.SignerFingerprint
 	v.Chain = &ChainView{IdentityDigest: head.FirstListDigest(), CurrentListPin: head.Digest, TeamPublicKey: head.TeamAgeKey, Carrier: head.DirectoryCarrier}

@@ -23,7 +23,7 @@ fleet only adds files, so a merge has no conflicts.
 // Create writes the directory of a new team with "admin" as its only member. "computer" is the public age key of the
 // administrator's workstation. Create returns the pin of the first member list.
 func Create(dir string, admin teamlist.Member, computer string, carrier teamlist.Carrier, key teamlist.SigningKey) (teamlist.Digest, error) {
-	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, DirectoryCarrier: carrier, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, DirectoryCarrier: carrier, Members: []teamlist.Member{admin}}
 	keys, err := generateListKeys(&list)
 	if err != nil {
 		return "", err
@@ -118,7 +118,7 @@ func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 		return err
 	}
 
-	all := change{Header: Header{Kind: kindChange, TeamID: string(first.Digest), ListNumber: first.VersionNumber, SequenceNumber: 1}}
+	all := change{Kind: kindChange, TeamID: string(first.Digest), ListNumber: first.VersionNumber, SequenceNumber: 1}
 	if was.Settings != nil {
 		all.Settings = new(diffSettings(Settings{}, was.Settings.Value))
 	}

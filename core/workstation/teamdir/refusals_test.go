@@ -18,7 +18,7 @@ func TestUnchainedListMustFollowItsPredecessor(t *testing.T) { // R46
 		"other kind":                  func(_, l *List) { l.Kind = KindComputer },
 		"no administrator":            func(_, l *List) { l.Members[0].Admin = false },
 	} {
-		previous := &unchainedList{List: List{Header: Header{Kind: KindList, TeamID: rand.Text(), SequenceNumber: 1}}, digest: "first"}
+		previous := &unchainedList{Kind: KindList, TeamID: rand.Text(), SequenceNumber: 1, digest: "first"}
 		adding(dana, true)(&previous.Roster)
 		next := previous.Clone()
 		next.SequenceNumber = 2

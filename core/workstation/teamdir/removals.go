@@ -101,7 +101,7 @@ func (a *AcceptedState) changeRepeatingRemovals(parts []partID) (c change) {
 			c.Images = append(c.Images, a.Chain.Images[machinekey.Public(p.subject)])
 			continue
 		}
-		c.Machines = append(c.Machines, machineChange{ChangedParts: []string{p.partName}, Machine: Machine{ID: p.subject, Deleted: p.partName == partDeleted}})
+		c.Machines = append(c.Machines, machineChange{ChangedParts: []string{p.partName}, ID: p.subject, Deleted: p.partName == partDeleted})
 	}
 	return c
 }

@@ -171,7 +171,7 @@ func (w Writer) planAdoption(next *dirReader, trust bool) (c change, replaced Li
 
 	for _, id := range slices.Sorted(maps.Keys(dropped)) {
 		replaced.UnlinkedMachines = append(replaced.UnlinkedMachines, w.Accepted.Machines[id].Value)
-		c.Machines = append(c.Machines, machineChange{ChangedParts: []string{partLink}, Machine: Machine{ID: id}})
+		c.Machines = append(c.Machines, machineChange{ChangedParts: []string{partLink}, ID: id})
 	}
 
 	return c, replaced

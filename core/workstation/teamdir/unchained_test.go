@@ -63,7 +63,7 @@ func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, dir: t.TempDir(), dana: newPerson(t, "dana"), mo: newPerson(t, "mo"), stranger: newPerson(t, "stranger")}
 	admin := f.dana.member()
 	admin.Admin = true
-	first := List{Header: Header{Kind: KindList, TeamID: rand.Text(), SequenceNumber: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
+	first := List{Kind: KindList, TeamID: rand.Text(), SequenceNumber: 1, Members: []teamlist.Member{admin}}
 	must(t, signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: f.dir}}, SigningKey: memoryKey{f.dana}}, unchainedListPath(1), first))
 	f.accepted = InitialAcceptedState(f.dana.fingerprint())
 	f.read()

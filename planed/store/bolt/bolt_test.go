@@ -151,8 +151,8 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 
 		present := func() machinecred.Validity {
 			out, err := s.CheckIn(t.Context(), store.CheckIn{
-				Machine: a.Row.ID,
-				CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), At: time.Now()},
+				Machine:   a.Row.ID,
+				Presented: machine.Bearer(sec.Digest()), At: time.Now(),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -225,7 +225,7 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 	checkIn := func(seq uint64) {
 		t.Helper()
 		b := storetest.Running()
-		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), BodyDigest: [16]byte{1}, At: time.Now()}}
+		c := store.CheckIn{Machine: a.Row.ID, Presented: machine.Bearer(sec.Digest()), BodyDigest: [16]byte{1}, At: time.Now()}
 		c.Header.AgentRunID, c.Header.Seq = "a", seq
 		c.DecodeBody = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
 		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Validity != machinecred.Current {
@@ -272,7 +272,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 	checkIn := func() {
 		seq++
 		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, DecodeBody: decode,
-			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: seq}, At: storetest.Base}})
+			Presented: machine.Bearer(cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: seq}, At: storetest.Base})
 		if err != nil || c.Validity != machinecred.Current {
 			t.Fatalf("CheckIn: got Validity %v, error %v; want Validity = %v and no error", c.Validity, err, machinecred.Current)
 		}

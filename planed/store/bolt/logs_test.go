@@ -31,7 +31,7 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 		_, err = s.EditMachine(ctx, a.Row.ID, store.MachineChange{By: storetest.Owner, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
 		ok(err)
 
-		_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: a.Row.ID, Presented: machine.Bearer(key), At: now},
+		_, err = s.UploadLog(ctx, store.LogUpload{Machine: a.Row.ID, Presented: machine.Bearer(key), At: now,
 			RequestedAt: now, DecodeContent: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 		if !errors.Is(err, want) {
 			t.Fatalf("got %v, want %v", err, want)

@@ -115,7 +115,7 @@ func BuildFromDump(ctx context.Context, path, token string, from kvstore.DumpFun
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 
-	b := builder{tx: tx{s: s}}
+	b := builder{s: s}
 	return from.InGroups(ctx, func(group []kvstore.DumpItem) error {
 		return s.db.Update(func(raw *bbolt.Tx) error {
 			b.Tx = raw

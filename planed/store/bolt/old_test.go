@@ -197,7 +197,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		StopReason:     wire.ReasonUpdate,
 		LifecycleSince: at(10, 123456789),
 		BootID:         "b",
-		MachineAgent:   wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"},
+		Version:        "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd",
 		Blockers: []wire.Blocker{
 			{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOrNil(at(11, 5e8))},
 		},

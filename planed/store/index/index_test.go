@@ -128,7 +128,7 @@ func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
 		}
 	})
 
-	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheckInMicros: func(uint32) int64 { return 0 }}
+	q := Query{Owner: "ola", LastCheckInMicros: func(uint32) int64 { return 0 }}
 	for range 50 {
 		if c, err := x.MachineStats(t.Context(), q, ""); err != nil || c.All != stable {
 			t.Fatalf(`Census(q, ""): got All %v, error %v; want All = %v and no error`, c.All, err, stable)
@@ -154,7 +154,7 @@ func BenchmarkMillion(b *testing.B) {
 	}
 
 	size := heap() - before
-	q := Query{Selection: store.Selection{Now: now}, LastCheckInMicros: func(slot uint32) int64 { return checkIns[slot] }}
+	q := Query{Now: now, LastCheckInMicros: func(slot uint32) int64 { return checkIns[slot] }}
 	for name, run := range map[string]func(){
 		"census": func() { x.MachineStats(b.Context(), q, "") },
 		"groups": func() { x.MachineStats(b.Context(), q, "lot") },

@@ -46,10 +46,10 @@ func DecodeEnrollRequest(key, value []byte) (*enroll.PendingRequest, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
-	return &enroll.PendingRequest{CodeDigest: code, LastPollAt: r.RequestedAt, Request: enroll.Request{InstallationDigest: secret.Digest(r.InstallationDigest),
+	return &enroll.PendingRequest{CodeDigest: code, LastPollAt: r.RequestedAt, InstallationDigest: secret.Digest(r.InstallationDigest),
 		CredentialDigest: secret.Digest(r.CredentialDigest), PollSecretDigest: secret.Digest(r.PollSecretDigest),
 		Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
-		SealedImageRequest: r.SealedRequest, Readmission: r.Readmission, RequestedAt: r.RequestedAt, ExpiresAt: r.ExpiresAt}}, nil
+		SealedImageRequest: r.SealedRequest, Readmission: r.Readmission, RequestedAt: r.RequestedAt, ExpiresAt: r.ExpiresAt}, nil
 }
 
 type approvalRecord struct {

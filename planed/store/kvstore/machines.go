@@ -139,7 +139,7 @@ func (s *Core) AuthorizeCertificate(ctx context.Context, c store.Certification) 
 		return h.chargeRateLimit(cost, validity, c.RateLimitInterval, c.At)
 	})
 	if err != nil || !isCredentialAccepted(validity) {
-		return store.CertifyResult{RotationOutcome: machine.RotationOutcome{PresentedValidity: validity}}, err
+		return store.CertifyResult{PresentedValidity: validity}, err
 	}
 
 	return s.updateCredential(ctx, c.Machine, machine.Bearer(c.BearerDigest), func(_ *tx, r *machine.Row) (machine.RotationOutcome, []audit.Event, error) {

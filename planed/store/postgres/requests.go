@@ -121,14 +121,14 @@ func (t *tx) evictEnrollRequests(w *enroll.PendingRequest) int64 {
 	t.query(queue, args{w.Readmission != nil}, args{&code, &network, &heard, &expires, &looked}, func() error {
 		d, err := secret.ParseDigest(string(code))
 		old := &enroll.PendingRequest{CodeDigest: d, LastPollAt: timeFromMicros(heard), ViewedByUser: looked,
-			Request: enroll.Request{InstallationDigest: d, PollSecretDigest: d, ExpiresAt: timeFromMicros(expires)}}
+			InstallationDigest: d, PollSecretDigest: d, ExpiresAt: timeFromMicros(expires)}
 		copy(old.SourceNetwork[:], network)
 		table.Add(old)
 		codes = append(codes, d)
 		return err
 	})
 
-	table.Add(&enroll.PendingRequest{Request: enroll.Request{RequestedAt: w.RequestedAt}})
+	table.Add(&enroll.PendingRequest{RequestedAt: w.RequestedAt})
 	var gone [][]byte
 	for _, d := range codes {
 		if table.ByCode(d) == nil {

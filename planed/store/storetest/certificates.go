@@ -32,8 +32,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		t.Helper()
 		seq++
 		did, err := s.CheckIn(ctx, store.CheckIn{
-			Machine: id,
-			CheckIn: machine.CheckIn{Presented: by, Header: wire.CheckInHeader{AgentRunID: "i", Seq: seq}, At: Base.Add(time.Minute)},
+			Machine:   id,
+			Presented: by, Header: wire.CheckInHeader{AgentRunID: "i", Seq: seq}, At: Base.Add(time.Minute),
 			DecodeBody: func() (*wire.CheckBody, error) {
 				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 			},
@@ -48,9 +48,9 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	certify := func(bearer, presented, key secret.Digest) machinecred.Validity {
 		t.Helper()
 		did, err := s.AuthorizeCertificate(ctx, store.Certification{
-			Machine: id,
-			CertRequest: machine.CertRequest{BearerDigest: bearer, ClientCertKeyDigest: presented, NewKeyDigest: key,
-				CertExpiresAt: Base.Add(8 * time.Hour), At: Base},
+			Machine:      id,
+			BearerDigest: bearer, ClientCertKeyDigest: presented, NewKeyDigest: key,
+			CertExpiresAt: Base.Add(8 * time.Hour), At: Base,
 		})
 		if err != nil && !errors.Is(err, machinecred.ErrSuperseded) {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("a first key that no person asked for", certify(one, secret.Digest{}, key), machinecred.Barred)
 	is("an unknown machine", func() machinecred.Validity {
 		did, err := s.AuthorizeCertificate(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
-			CertRequest: machine.CertRequest{BearerDigest: one, NewKeyDigest: key}})
+			BearerDigest: one, NewKeyDigest: key})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -143,8 +143,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 
 	ask(machinecred.MutualTLS)
 	if _, err := s.AuthorizeCertificate(ctx, store.Certification{
-		Machine:     id,
-		CertRequest: machine.CertRequest{BearerDigest: two, NewKeyDigest: key, At: Base},
+		Machine:      id,
+		BearerDigest: two, NewKeyDigest: key, At: Base,
 	}); !errors.Is(err, machinecred.ErrSuperseded) {
 		t.Errorf("certifying the old key again: %v, want ErrSuperseded", err)
 	}

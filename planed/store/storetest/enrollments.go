@@ -177,8 +177,8 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	// Approval must fail for a machine that has already used its credential, and the request must stay pending
 	// (R23).
 	if c, err := s.CheckIn(ctx, store.CheckIn{
-		Machine:    did.Row.ID,
-		CheckIn:    machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, At: Base},
+		Machine:   did.Row.ID,
+		Presented: machine.Bearer(a.cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, At: Base,
 		DecodeBody: func() (*wire.CheckBody, error) { b := Running(); return &b, nil },
 	}); err != nil || c.Validity != machinecred.Current {
 		t.Fatal(c, err)

@@ -21,8 +21,8 @@ func (b *Box) sendRequest(t *testing.T, s store.Store, kind string, lines int) m
 
 func (b *Box) upload(t *testing.T, s store.Store, request time.Time, text string) (store.LogUploadResult, error) {
 	return s.UploadLog(t.Context(), store.LogUpload{RequestedAt: request,
-		MachineRequest: store.MachineRequest{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), At: Base, RateLimitInterval: machine.IntervalFloor},
-		DecodeContent:  func() ([]byte, bool, error) { return []byte(text), false, nil }})
+		Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), At: Base, RateLimitInterval: machine.IntervalFloor,
+		DecodeContent: func() ([]byte, bool, error) { return []byte(text), false, nil }})
 }
 
 func uploads(t *testing.T, f Fixture) { // R16
@@ -85,7 +85,7 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 	}
 
 	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, RateLimitInterval: machine.IntervalFloor,
-		CheckIn:    machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}, At: Base},
+		Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}, At: Base,
 		DecodeBody: func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.PendingRequests.LogsRequestedAt.IsZero() {
 		t.Fatal("want an accepted check that reports the pending log request, got", did, err)

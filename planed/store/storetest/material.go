@@ -22,15 +22,13 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 	t.Helper()
 	b.Seq++
 	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID,
-		CheckIn: machine.CheckIn{
-			Presented:         machine.Bearer(b.Secret.Digest()),
-			Header:            wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq},
-			BodyDigest:        [16]byte{1},
-			At:                at,
-			GateTokenVersion:  version,
-			GateTokenRetiring: retiring,
-		},
-		DecodeBody: func() (*wire.CheckBody, error) { return &b.Body, nil }})
+		Presented:         machine.Bearer(b.Secret.Digest()),
+		Header:            wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq},
+		BodyDigest:        [16]byte{1},
+		At:                at,
+		GateTokenVersion:  version,
+		GateTokenRetiring: retiring,
+		DecodeBody:        func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Validity != machinecred.Current {
 		t.Fatal(did, err)
 	}

@@ -145,10 +145,9 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 			"": func(rt *rapid.T) {
 				for _, m := range boxes {
 					r, err := s.Machine(t.Context(), m.box.ID)
-					var gone *store.MachineDeletedError
 					switch {
 					case m.deleted:
-						if !errors.As(err, &gone) {
+						if _, ok := errors.AsType[*store.MachineDeletedError](err); !ok {
 							rt.Fatal(err)
 						}
 					case err != nil:

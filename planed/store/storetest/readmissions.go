@@ -27,7 +27,7 @@ func readmissionQueue(t *testing.T, f Fixture) { // R57
 
 	image := secret.New("").Digest()
 	later := Base.Add(time.Second)
-	again := &wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: wire.NewMachineID()}}
+	again := &wire.Readmission{MachineID: wire.NewMachineID()}
 	ask(enroll.Request{InstallationDigest: image, SealedImageRequest: []byte("sealed"), RequestedAt: Base})
 	ask(enroll.Request{InstallationDigest: image, Readmission: again, RequestedAt: later})
 

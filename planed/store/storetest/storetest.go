@@ -173,13 +173,11 @@ func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at t
 	t.Helper()
 	digest := secret.FromString(fmt.Sprintf("%+v %v", b.Body, b.Body.Readiness)).Digest()
 	return s.CheckIn(t.Context(), store.CheckIn{
-		Machine: b.ID,
-		CheckIn: machine.CheckIn{
-			Presented:  machine.Bearer(sec.Digest()),
-			Header:     wire.CheckInHeader{AgentRunID: b.Instance, Seq: seq},
-			BodyDigest: [16]byte(digest[:16]),
-			At:         at,
-		},
+		Machine:    b.ID,
+		Presented:  machine.Bearer(sec.Digest()),
+		Header:     wire.CheckInHeader{AgentRunID: b.Instance, Seq: seq},
+		BodyDigest: [16]byte(digest[:16]),
+		At:         at,
 		DecodeBody: func() (*wire.CheckBody, error) { c := b.Body; return &c, nil },
 	})
 }

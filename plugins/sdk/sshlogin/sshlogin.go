@@ -167,8 +167,7 @@ func TooManyKeys(err error) bool { return err != nil && strings.Contains(err.Err
 
 // Refused returns the Refusal in an error's chain, or nil.
 func Refused(err error) *Refusal {
-	var r *Refusal
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r
 	}
 	return nil

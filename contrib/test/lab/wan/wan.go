@@ -246,11 +246,9 @@ func (x *Proxy) accept() {
 			}
 		}
 
-		x.wg.Add(1)
-		go func() {
-			defer x.wg.Done()
+		x.wg.Go(func() {
 			x.serve(client.(*net.TCPConn))
-		}()
+		})
 	}
 }
 

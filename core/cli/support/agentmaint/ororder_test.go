@@ -7,16 +7,15 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
-	"fleet.example/fleet/core/workstation/lookup"
 )
 
 func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
 	r := orderFallbackRun{change: needsBatches{}, sel: fanout.CommandSpec{DryRunVerb: "restart"}.NewListSelection(), machineByID: map[string]wire.Machine{"old": {}}}
-	outcome, err := r.previewOne(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
+	outcome, err := r.previewOne(t.Context(), &fanout.MachineCall{ID: "old", Link: &localstate.Link{}})
 	if want := "would restart, only if SSH works"; err != nil || outcome.Description != want {
 		t.Errorf("with a link: got %q and %v, want %q", outcome.Description, err, want)
 	}
-	if _, err := r.previewOne(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old"}}); err == nil {
+	if _, err := r.previewOne(t.Context(), &fanout.MachineCall{ID: "old"}); err == nil {
 		t.Error("without a link: want an error")
 	}
 }

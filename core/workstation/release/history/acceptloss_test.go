@@ -56,7 +56,7 @@ func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
 func TestWhichRevisionIsLost(t *testing.T) { // R53
 	index := func(first, last int64, kept ...int64) change {
 		return func(r *history.Release) {
-			r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 9}, KeptRevisions: kept, AcceptedLostRanges: []history.RevisionRange{{First: first, Last: last}}}}
+			r.Indexes = []history.IndexDoc{{Number: 9, KeptRevisions: kept, AcceptedLostRanges: []history.RevisionRange{{First: first, Last: last}}}}
 		}
 	}
 

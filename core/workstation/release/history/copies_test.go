@@ -42,7 +42,7 @@ func TestChoiceOfCopy(t *testing.T) { // R53
 	} {
 		t.Run(name, func(t *testing.T) {
 			entries := map[string]Entry{}
-			for _, name := range strings.Fields(test.entries) {
+			for name := range strings.FieldsSeq(test.entries) {
 				entries[name] = Entry{Archive: []byte("secret")}
 			}
 

@@ -32,7 +32,7 @@ func TestFormerVersionCountsOnlyUnderSameName(t *testing.T) { // R53
 		{"older agent or plane", "", "b-1", pruned, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ran := wire.MachineRelease{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v", Number: c.ran}}
+			ran := wire.MachineRelease{Name: "till", Version: "v", Number: c.ran}
 			m := &Machine{Name: c.returnsAs, Report: wire.ReleaseMachine{FormerMachineID: c.formerID, FormerReleases: []wire.MachineRelease{ran}}}
 			if got := r.ApplicableFormerVersion(m) == ran.ReleaseMark; got != c.counts {
 				t.Errorf("got %v, want %v", got, c.counts)

@@ -147,7 +147,7 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 		"an archive without names":   {body: history.Body{Work: work, Files: new(depot.ShelfArchive)}},
 		"stored files without names": {body: history.Body{Work: work}, files: 1},
 	} {
-		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{FilesRevision: c.files}}
+		v := &history.Revision{Signer: "member", FilesRevision: c.files}
 		historytest.NewRelease().SetAndValidateBody(v, c.body)
 		if v.OpenedBody != nil || v.UnreadableErr == nil {
 			t.Errorf("%s: the body is accepted", name)
@@ -157,7 +157,7 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 
 func TestFilesOfJobStayGuarded(t *testing.T) { // R53
 	for _, c := range []struct{ inBody, inDocument, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
-		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{FilesGuarded: c.inDocument}}
+		v := &history.Revision{Signer: "member", FilesGuarded: c.inDocument}
 		historytest.NewRelease().SetAndValidateBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
 		if v.OpenedBody.Work.GuardFiles != c.want {
 			t.Errorf("%+v: got the opposite", c)

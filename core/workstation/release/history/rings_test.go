@@ -55,7 +55,7 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 		want               []int64
 	}{{1, 0, []int64{3, 1}}, {1, 2, []int64{3, 2, 1}}, {2, 1, []int64{3, 2}}, {4, 0, []int64{3, 2, 1}}} {
 		m := r.TeamMachines[0]
-		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name}, EachEntryNumber: c.hasEntry}}
+		m.Report.HasReleases = []wire.MachineRelease{{Name: r.Name, EachEntryNumber: c.hasEntry}}
 		var got []int64
 		for _, revision := range r.EntrySourceRevisions(r.Revision(c.revision), m) {
 			got = append(got, revision.EntriesRevision)

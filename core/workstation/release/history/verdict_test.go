@@ -151,7 +151,7 @@ func TestLatestVerdictCounts(t *testing.T) { // R53
 	for _, key := range []string{"member", "job"} {
 		r := historytest.NewRelease("v1 good " + key)
 		add := func(number, at int64, state string) {
-			doc := history.VerdictDoc{Header: history.Header{Number: number}, State: state, SignedAt: time.Unix(at, 0)}
+			doc := history.VerdictDoc{Number: number, State: state, SignedAt: time.Unix(at, 0)}
 			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: doc, Signer: key})
 		}
 

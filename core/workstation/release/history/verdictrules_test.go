@@ -209,7 +209,7 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 	failed := planeHas(wire.BatchFailed, 0, 1, 1)
 	promoting := func(state string) func(*trial) {
 		return func(tr *trial) {
-			tr.v.PromotedVersion = &history.Revision{VersionStatus: history.VersionStatus{State: state}}
+			tr.v.PromotedVersion = &history.Revision{State: state}
 		}
 	}
 

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/protocol/wire"
 )
 
 // holdingsOf has a machine for each letter, which names its files. "-" has none.
@@ -54,7 +53,7 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 		machines  string
 		want      bool
 	}{{1, "ab", true}, {1, "-", true}, {1, "at", false}, {0, "b", false}, {5, "b", false}} {
-		target := &depot.ShelfArchive{OrderFiles: wire.OrderFiles{ArchiveSHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
+		target := &depot.ShelfArchive{ArchiveSHA256: "t", SizeBytes: 10 << 20, StoredBytes: c.storedMiB << 20}
 		if got := WantsBaselessPatch(target, []string{"a"}, holdingsOf(c.machines)); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}

@@ -184,7 +184,7 @@ func NextJobVersionStandIns(r *history.Release) (next []*history.Revision) {
 	for _, before := range slices.Compact([]*history.Revision{r.VersionsAndPromotions()[0], r.LastGood()}) {
 		if before != nil && before.EntriesRevision != 0 && r.CheckEntrySigners(before) == nil {
 			next = append(next,
-				&history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.LastNumber() + 1}, EntrySetID: before.EntrySetID}})
+				&history.Revision{Number: r.LastNumber() + 1, EntrySetID: before.EntrySetID})
 		}
 	}
 	return next

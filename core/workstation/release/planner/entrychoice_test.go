@@ -70,7 +70,7 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		}
 
 		m := r.MachineNamed("stable")
-		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Number: c.has}}}
+		m.Report.HasReleases = []wire.MachineRelease{{Name: r.Name, Number: c.has}}
 		if c.unknown {
 			m = nil
 		}

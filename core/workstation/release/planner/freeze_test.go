@@ -167,10 +167,10 @@ func TestRollbackDoubtsOnlyAnotherVersionOnFrozenMachine(t *testing.T) {
 	tm := newTeam()
 	tm.play("publish v1; install; label a fleet.freeze=all")
 	for outcome, doubts := range map[Outcome]bool{
-		{MachineID: "a", Effect: Effect{Action: ActionInstall, ToVersion: "v2"}}:                    true,
-		{MachineID: "b", Effect: Effect{Action: ActionInstall, ToVersion: "v2"}}:                    false,
-		{MachineID: "a", Effect: Effect{Action: ActionCancelOrder, ToVersion: "v2"}}:                false,
-		{MachineID: "a", Effect: Effect{Action: ActionInstall, FromVersion: "v1", ToVersion: "v1"}}: false,
+		{MachineID: "a", Action: ActionInstall, ToVersion: "v2"}:                    true,
+		{MachineID: "b", Action: ActionInstall, ToVersion: "v2"}:                    false,
+		{MachineID: "a", Action: ActionCancelOrder, ToVersion: "v2"}:                false,
+		{MachineID: "a", Action: ActionInstall, FromVersion: "v1", ToVersion: "v1"}: false,
 	} {
 		if got := (Rollback{From: tm.r.LatestVersionChange()}).ConfirmationWarning(tm.r, &Preview{Outcomes: []Outcome{outcome}}); (got != "") != doubts {
 			t.Errorf("%+v: got %q", outcome, got)

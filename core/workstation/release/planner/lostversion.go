@@ -31,8 +31,8 @@ func ringlessOnLostVersions(r *history.Release) []*history.Machine {
 
 // summarizeLostVersionMachine returns the summary of a machine from ringlessOnLostVersions.
 func summarizeLostVersionMachine(r *history.Release, m *history.Machine) MachineSummary {
-	s := MachineState{Machine: m, InstalledVersion: m.InstalledVersion(r.Name), RunsLostVersion: true}
-	s.State = releasestate.Ahead
+	s := MachineState{Machine: m, InstalledVersion: m.InstalledVersion(r.Name), RunsLostVersion: true,
+		State: releasestate.Ahead}
 	if s.InstalledVersion.Unhealthy || s.InstalledVersion.HealthCheckStopped {
 		s.State = releasestate.Unhealthy
 	}
@@ -108,7 +108,7 @@ func promotionMayBeLost(r *history.Release, m MachineState) bool {
 // lostVersionPlaceholder returns a placeholder for a machine's lost version, from which a rollback can start.
 func lostVersionPlaceholder(r *history.Release, m *history.Machine) *history.Revision {
 	has := m.InstalledVersion(r.Name)
-	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Sanitize(has.Version)}}
+	return &history.Revision{Release: r.Name, Number: has.Number, Version: phrase.Sanitize(has.Version)}
 }
 
 // hasLostRollback reports whether the machine was probably rolled back from "target" by a rollback that the depot has since

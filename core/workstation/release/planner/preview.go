@@ -103,7 +103,7 @@ func (p *Preview) AddOutcome(m *history.Machine, o Outcome) {
 // AddCancellations adds an outcome for each of these waiting orders.
 func (p *Preview) AddCancellations(m *history.Machine, orders []wire.OrderRecord) {
 	for _, o := range orders {
-		p.AddOutcome(m, Outcome{Effect: Effect{Action: ActionCancelOrder, ToVersion: o.Release.Version}})
+		p.AddOutcome(m, Outcome{Action: ActionCancelOrder, ToVersion: o.Release.Version})
 	}
 }
 

@@ -20,7 +20,7 @@ func TestSyncAccountsForMachine(t *testing.T) { // R53
 		}
 
 		for _, d := range plan.Deliveries {
-			preview.AddOutcome(d.Machines[0], Outcome{Effect: Effect{Action: d.Action()}})
+			preview.AddOutcome(d.Machines[0], Outcome{Action: d.Action()})
 		}
 
 		p.CompletePreview(preview, plan)

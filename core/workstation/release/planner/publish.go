@@ -37,7 +37,7 @@ func AddLeavingMachines(r *history.Release, plan *Preview, draft Publication) {
 	}
 
 	for _, m := range dropped {
-		plan.AddOutcome(m, Outcome{Effect: Effect{Action: ActionLeave, Reason: "once " + draft.Version + " is good"}, NotSelected: true})
+		plan.AddOutcome(m, Outcome{Action: ActionLeave, Reason: "once " + draft.Version + " is good", NotSelected: true})
 	}
 
 	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",

@@ -41,7 +41,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 
 		window := orderspec.Work{NotBefore: historytest.Now.Add(time.Hour), ValidUntil: historytest.Now.Add(2 * time.Hour), Lifetime: time.Minute}
 		typed.Work = window
-		draft := Publication{Options: Options{SendEachToUnjoined: true, ExpiryChosen: true}}
+		draft := Publication{SendEachToUnjoined: true, ExpiryChosen: true}
 		got, err := PlanRepetition(r, r.LatestVersionChange(), draft, &typed, r.TeamMachines, historytest.Now)
 		if historytest.CodeOf(err) != c.code {
 			t.Errorf("%s: PlanRepetition: got %v, want code %v", name, err, c.code)

@@ -86,7 +86,7 @@ func TestEachHiddenRevisionShows(t *testing.T) { // R53
 			t.Errorf("the loss of revision %d does not show", hidden)
 		}
 
-		r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 5}, KeptRevisions: []int64{hidden, 5}}}
+		r.Indexes = []history.IndexDoc{{Number: 5, KeptRevisions: []int64{hidden, 5}}}
 		if complete() {
 			t.Errorf("an index that keeps revision %d excuses its loss", hidden)
 		}
@@ -118,7 +118,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 		"a member":            {"only", func(*history.Release) {}, true},
 		"a job without rings": {"old", func(r *history.Release) { historytest.SignLatestAsJob(r, job) }, false},
 		"a narrowed member": {"only", func(r *history.Release) {
-			historytest.SignLatestAsJob(r, job, teamlist.Key{Signer: wire.Signer{Fingerprint: "job"}})
+			historytest.SignLatestAsJob(r, job, teamlist.Key{Fingerprint: "job"})
 		}, false},
 		"an unsigned cancel": {"only", func(r *history.Release) {
 			r.LatestVersionChange().VersionStatus = history.VersionStatus{State: history.Undecided, CanariesSucceeded: true}

@@ -11,7 +11,7 @@ func TestWarningsOfPublication(t *testing.T) { // R53
 		r := tm.r
 		var preview Preview
 		for _, to := range []string{"v1", "v3", "new"} {
-			preview.Outcomes = append(preview.Outcomes, Outcome{Effect: Effect{FromVersion: "v2", ToVersion: to}})
+			preview.Outcomes = append(preview.Outcomes, Outcome{FromVersion: "v2", ToVersion: to})
 		}
 		return []int{len(MissingWindowWarnings(r, orderspec.Work{}, r.TeamMachines)), len(DowngradeWarnings(r, &preview))}
 	}

@@ -53,7 +53,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		file, _ := signed(t, text)
 		member, err := file.VerifySignature()
 		must(err)
-		r.Rights = history.NewRights([]teamlist.Key{{Signer: wire.Signer{Fingerprint: member}}}, nil, nil, now)
+		r.Rights = history.NewRights([]teamlist.Key{{Fingerprint: member}}, nil, nil, now)
 		o := h.ObjectOf(file, member)
 		store.files[o.Name] = file
 		r.AuthorizedObjects = append(r.AuthorizedObjects, o)

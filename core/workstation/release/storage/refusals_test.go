@@ -79,7 +79,7 @@ func TestJobReadsOnlyFilesOfItsOwnVersion(t *testing.T) { // R53
 
 	s := &Shelf{Team: new(teamdir.View), Client: &batch.Client{Depot: &localstate.Depot{DecryptionKey: key}}}
 	job := wire.Signer{Fingerprint: "job", OrdersOnly: true, Limits: &wire.SignerLimits{PublishableReleases: []string{"till"}}}
-	r := &history.Release{Name: "till", Rights: history.Rights{CurrentKeys: []teamlist.Key{{Signer: job}, {Signer: wire.Signer{Fingerprint: "member"}}}}}
+	r := &history.Release{Name: "till", Rights: history.Rights{CurrentKeys: []teamlist.Key{{Signer: job}, {Fingerprint: "member"}}}}
 	body := &history.Body{Files: &depot.ShelfArchive{Prefix: "files"}, Env: map[string]wire.Exact{"TOKEN": "secret"}}
 	files, _ := json.Marshal(body.Files)
 	for signer, want := range map[string]string{"job": string(files), "member": ""} {

@@ -50,7 +50,7 @@ func TestInterruptMarksPartialOutput(t *testing.T) { // R59
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFleet(present(1)...)
 		f.end(0, 0)
-		targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		targets := []batch.Target{{ID: "m0", Name: "m0", Order: f.orders[0]}}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -70,8 +70,8 @@ func TestInterruptedResubmissionMarksMissingOutput(t *testing.T) { // R59
 	f := newFakeFleet(present(1)...)
 	f.end(0, 0)
 	targets := []batch.Target{
-		{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]},
-		{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}},
+		{ID: "m0", Name: "m0", Order: f.orders[0]},
+		{ID: "m1", Name: "m1", Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}},
 	}
 
 	doc := abandoned(t, targets, func(w *Watch) error { return w.ReportAbandoned(targets, context.Canceled) })
@@ -81,8 +81,8 @@ func TestInterruptedResubmissionMarksMissingOutput(t *testing.T) { // R59
 }
 
 func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
-	unsent := batch.Target{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Err: context.Canceled}
-	queued := batch.Target{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}}
+	unsent := batch.Target{ID: "m0", Name: "m0", Err: context.Canceled}
+	queued := batch.Target{ID: "m1", Name: "m1", Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}}
 
 	for _, c := range []struct {
 		name    string
@@ -111,7 +111,7 @@ func TestJSONWatchReportsOutageOfPlaneUnlessQuiet(t *testing.T) {
 			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&notes), Getenv: func(string) string { return "" }}
 			c.JSON = true
 
-			targets := []batch.Target{{Machine: lookup.Machine{ID: f.orders[0].Machine}, Order: f.orders[0]}}
+			targets := []batch.Target{{ID: f.orders[0].Machine, Order: f.orders[0]}}
 			w := Watch{Plane: f, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
 			if quiet {
 				w.Report.SetQuiet()

@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // checkedIn is a plane whose machines checked in 18 seconds ago.
@@ -38,7 +37,7 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeFleet(tc.waitsFor)
-			targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+			targets := []batch.Target{{ID: "m0", Name: "m0", Order: f.orders[0]}}
 			f.after(12*time.Second, func() { f.end(0, 0) })
 			var screen strings.Builder
 			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&screen), Getenv: func(string) string { return "" }, JSON: tc.json}

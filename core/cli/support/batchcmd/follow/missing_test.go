@@ -60,7 +60,7 @@ func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 		var out bytes.Buffer
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 		c.JSONLines = asJSON
-		targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		targets := []batch.Target{{ID: "m0", Name: "m0", Order: f.orders[0]}}
 		w := Watch{Plane: f, BatchName: "b", OutputSource: depotDown{}, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
 		if err := w.Run(t.Context(), targets); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("want %q, got %q and %v", want, out.String(), err)
@@ -103,7 +103,7 @@ func TestResultReportsGaps(t *testing.T) { // R39
 			f := newFakeFleet(present(1)...)
 			f.end(0, 0)
 			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
-			targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+			targets := []batch.Target{{ID: "m0", Name: "m0", Order: f.orders[0]}}
 			w := Watch{Plane: f, BatchName: "b", OutputSource: source, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
 
 			err := w.Run(t.Context(), targets)

@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/lookup"
 )
 
 func TestStatusLineShowsProgressTimeAndPhases(t *testing.T) {
@@ -49,7 +48,7 @@ func (terminal) TerminalWidth() int { return 80 }
 func watchOne(t *testing.T, isPiped bool) (shown string) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFleet(wire.OrderWaitsCheckIn)
-		targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		targets := []batch.Target{{ID: "m0", Name: "m0", Order: f.orders[0]}}
 		f.after(time.Second, func() {
 			f.orders[0].State = wire.OrderRunning
 			f.orders[0].Phase = wire.PhaseVerify

@@ -18,7 +18,7 @@ import (
 func ReleaseAfterLoss(revisions ...string) (r *history.Release, pilot *history.Machine) {
 	r = NewReleaseWithRings(revisions...)
 	pilot = r.MachineNamed("pilot")
-	pilot.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Version: "v9", Number: 9}}}
+	pilot.Report.HasReleases = []wire.MachineRelease{{Name: r.Name, Version: "v9", Number: 9}}
 	r.Indexes = []history.IndexDoc{r.IndexAcceptingGaps(history.Header{Number: 20}, 0)}
 	return r, pilot
 }
@@ -44,7 +44,7 @@ var Now = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // Rights has a key of each kind. Its fingerprint is its name.
 var Rights = history.NewRights([]teamlist.Key{
-	{Signer: wire.Signer{Fingerprint: "member", Comment: "member"}},
+	{Fingerprint: "member", Comment: "member"},
 	LimitedKey("job", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}}),
 	LimitedKey("uploader", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}, AllowFiles: true}),
 	LimitedKey("narrowed", wire.SignerLimits{AllowedCommands: [][]string{{"true"}}, PublishableReleases: []string{"till"}}),
@@ -55,20 +55,20 @@ var Rights = history.NewRights([]teamlist.Key{
 	LimitedKey("local", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"},
 		AllowFiles: true, OnMachineTags: []string{wire.MachineTagFromAudience("another")}}),
 	LimitedKey("other-uploader", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"site"}, AllowFiles: true}),
-	{Signer: wire.Signer{Fingerprint: "promoted"}},
+	{Fingerprint: "promoted"},
 }, []teamlist.FormerKey{{MemberName: "gone", Fingerprint: "gone"}}, []teamlist.Key{
-	{Signer: wire.Signer{Fingerprint: "demoted"}},
-	{Signer: wire.Signer{Fingerprint: "demoted-and-gone"}},
+	{Fingerprint: "demoted"},
+	{Fingerprint: "demoted-and-gone"},
 	LimitedKey("demoted-and-gone", wire.SignerLimits{}),
 	LimitedKey("promoted", wire.SignerLimits{}),
 	LimitedKey("gone-uploader", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}, AllowFiles: true}),
-	{Signer: wire.Signer{Fingerprint: "gone"}},
+	{Fingerprint: "gone"},
 	LimitedKey("moved", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}}),
 }, Now)
 
 // LimitedKey returns a key whose fingerprint is its name.
 func LimitedKey(name string, limits wire.SignerLimits) teamlist.Key {
-	return teamlist.Key{Signer: wire.Signer{Fingerprint: name, Comment: name, OrdersOnly: true, Limits: &limits}}
+	return teamlist.Key{Fingerprint: name, Comment: name, OrdersOnly: true, Limits: &limits}
 }
 
 // NewRelease returns the release "till". Each version is "NAME STATE [SIGNER]", the earliest first and with the number 1.
@@ -77,7 +77,7 @@ func NewRelease(versions ...string) *history.Release {
 	r := &history.Release{Name: "till", Rights: Rights}
 	for i, text := range versions {
 		words := append(strings.Fields(text), "member")
-		doc := history.VersionDoc{Header: history.Header{Release: r.Name, Number: int64(i + 1)}, Version: strings.Trim(words[0], "-")}
+		doc := history.VersionDoc{Release: r.Name, Number: int64(i + 1), Version: strings.Trim(words[0], "-")}
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: words[2]})
 
 		v := r.Revision(doc.Number)
@@ -157,7 +157,7 @@ func NewReleaseWithRings(revisions ...string) *history.Release {
 		words := append(strings.Fields(text), "")
 		kind := words[3]
 		doc := history.VersionDoc{
-			Header:         history.Header{Release: r.Name, Number: int64(i + 1)},
+			Release: r.Name, Number: int64(i + 1),
 			Version:        words[0],
 			UsesRings:      kind != "old",
 			PreviousNumber: int64(i),
