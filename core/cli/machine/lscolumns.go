@@ -3,8 +3,10 @@ package machine
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/termtable"
@@ -12,6 +14,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // column is a column that a person chose with -o or --count-by.
@@ -20,7 +24,7 @@ type column struct {
 	value func(*wire.Machine) string // returns "" if the machine has no value
 }
 
-// plainColumns holds every column except label.KEY, fact.KEY and release.NAME.
+// plainColumns holds every column except linkColumns, label.KEY, fact.KEY and release.NAME.
 var plainColumns = map[string]func(*wire.Machine) string{
 	"name":      func(m *wire.Machine) string { return phrase.MachineNameOrID(m.Name, m.ID) },
 	"id":        func(m *wire.Machine) string { return m.ID },
@@ -36,6 +40,31 @@ var plainColumns = map[string]func(*wire.Machine) string{
 	"facts":     func(m *wire.Machine) string { return phrase.FormatPairs(m.Facts) },
 	"releases":  formatReleaseVersions,
 	"blockers":  blockerCodes,
+
+	"cpus":        capacityColumn(func(c *wire.Capacity) string { return strconv.Itoa(c.CPUs) }),
+	"load":        capacityColumn(func(c *wire.Capacity) string { return fmt.Sprintf("%.1f", c.Load) }),
+	"free-memory": capacityColumn(func(c *wire.Capacity) string { return printable.Size(c.MemoryBytes) }),
+	"free-disk":   capacityColumn(func(c *wire.Capacity) string { return printable.Size(c.DiskBytes) }),
+	"sessions":    capacityColumn(func(c *wire.Capacity) string { return strconv.Itoa(c.Sessions) }),
+	"orders":      capacityColumn(func(c *wire.Capacity) string { return strconv.Itoa(c.Orders) }),
+}
+
+// linkColumns holds the columns that come from this workstation's link to a machine.
+var linkColumns = map[string]func(localstate.Link) string{
+	"account": func(l localstate.Link) string { return l.Account },
+	"host":    func(l localstate.Link) string { return l.Host },
+}
+
+// wideColumnNames lists the columns that -o wide adds.
+const wideColumnNames = "cpus,load,free-memory,free-disk,sessions,orders,version,account,host,labels"
+
+func capacityColumn(format func(*wire.Capacity) string) func(*wire.Machine) string {
+	return func(m *wire.Machine) string {
+		if m.Capacity == nil {
+			return ""
+		}
+		return format(m.Capacity)
+	}
 }
 
 // blockerCodes includes warnings, such as health_failing.
@@ -57,13 +86,22 @@ func formatReleaseVersions(m *wire.Machine) string {
 }
 
 // parseColumns reads the value of a flag: the names of columns, separated by commas.
-func parseColumns(flag, names string) ([]column, error) {
+func (l listLayout) parseColumns(flag, names string) ([]column, error) {
 	var columns []column
 	for name := range strings.SplitSeq(names, ",") {
 		value := columnValueFunc(name)
+		if ofLink := linkColumns[name]; ofLink != nil {
+			if _, err := l.loadLinksByMachine(); err != nil {
+				return nil, err
+			}
+			value = func(m *wire.Machine) string { return ofLink(l.link(m.ID)) }
+		}
+
 		if value == nil {
-			known := strings.Join(slices.Sorted(maps.Keys(plainColumns)), ", ")
-			return nil, fault.Usagef("%s: unknown column %q", flag, name).WithHint("the columns are %s, label.KEY, fact.KEY and release.NAME", known)
+			known := slices.AppendSeq(slices.Collect(maps.Keys(plainColumns)), maps.Keys(linkColumns))
+			slices.Sort(known)
+			return nil, fault.Usagef("%s: unknown column %q", flag, name).
+				WithHint("the columns are %s, label.KEY, fact.KEY and release.NAME", strings.Join(known, ", "))
 		}
 		columns = append(columns, column{name: name, value: value})
 	}

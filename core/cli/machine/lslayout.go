@@ -2,9 +2,8 @@ package machine
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"strconv"
+	"strings"
 	"sync"
 
 	"fleet.example/fleet/core/cli/support/termtable"
@@ -13,7 +12,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
@@ -21,6 +19,7 @@ import (
 type listLayout struct {
 	sortKey            sortKey // if nil, machines are sorted by name
 	wide               bool
+	wideColumns        []column                                   // what -o wide adds to the usual columns
 	showLabels         bool                                       // adds the labels to the usual columns, however narrow the terminal is
 	atTerminal         bool                                       // adds the releases and the labels to the usual columns
 	columns            []column                                   // if nil, the table has its usual columns
@@ -28,22 +27,20 @@ type listLayout struct {
 }
 
 func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
-	columns, err := opts.columns()
-	if err != nil {
+	layout := listLayout{sortKey: sortKeys[opts.sortBy], showLabels: opts.showLabels, atTerminal: command.IsTerminal(c.Stdout)}
+	layout.loadLinksByMachine = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
+
+	var err error
+	if layout.columns, err = opts.columns(layout); err != nil {
 		return listLayout{}, err
 	}
-	if c.Strict && len(columns) == 1 && !opts.countBySet && !opts.csv() {
+	if c.Strict && len(layout.columns) == 1 && !opts.countBySet && !opts.csv() {
 		c.NoHeader = true // a loop would take the header for a machine
 	}
 
-	layout := listLayout{sortKey: sortKeys[opts.sortBy], wide: opts.wide(), showLabels: opts.showLabels,
-		columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
-	layout.loadLinksByMachine = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
-	if !layout.wide {
-		return layout, nil
+	if layout.wide = opts.wide(); layout.wide {
+		layout.wideColumns, err = layout.parseColumns("-o", wideColumnNames)
 	}
-
-	_, err = layout.loadLinksByMachine()
 	return layout, err
 }
 
@@ -62,7 +59,7 @@ func linksByMachine(c *factory.Call) (map[string]localstate.Link, error) {
 
 // link returns a machine's link, or a zero Link if the machine has none.
 func (l listLayout) link(id string) localstate.Link {
-	links, _ := l.loadLinksByMachine() // an error matters only for -o wide, where newListLayout has already reported it
+	links, _ := l.loadLinksByMachine() // an error matters only for linkColumns, and parseColumns has reported it
 	return links[id]
 }
 
@@ -107,7 +104,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 	if l.wide {
 		g.TruncatableColumns = nil
 		g.SplitsWhenWide = true
-		extend(l.wideColumnValues, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
+		extend(func(m wire.Machine) []string { return columnTexts(l.wideColumns, &m) }, strings.Split(strings.ToUpper(wideColumnNames), ",")...)
 	} else if l.showLabels {
 		extend(func(m wire.Machine) []string { return []string{cmp.Or(phrase.FormatPairs(m.Labels), "-")} }, "LABELS")
 	} else if l.atTerminal {
@@ -188,19 +185,4 @@ func hasDuplicateNames(machines []wire.Machine) bool {
 		seen[name] = name != ""
 	}
 	return false
-}
-
-// wideColumnValues returns the values that -o wide adds. An unknown value is "-".
-func (l listLayout) wideColumnValues(m wire.Machine) []string {
-	out := make([]string, 6)
-	if c := m.Capacity; c != nil {
-		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), printable.Size(c.MemoryBytes),
-			printable.Size(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
-	}
-	link := l.link(m.ID)
-	out = append(out, m.Agent.Version, link.Account, link.Host, phrase.FormatPairs(m.Labels))
-	for i := range out {
-		out[i] = cmp.Or(out[i], "-")
-	}
-	return out
 }

@@ -81,7 +81,7 @@ func printChangedMachine(c *command.Call, layout listLayout, m wire.Machine) err
 
 	fields := []string{phrase.MachineNameOrID(m.Name, m.ID), m.Presence, phrase.DescribeLifecycle(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
-		fields = append(fields, layout.wideColumnValues(m)...)
+		fields = append(fields, columnTexts(layout.wideColumns, &m)...)
 	}
 	if layout.columns != nil {
 		fields = columnTexts(layout.columns, &m)
