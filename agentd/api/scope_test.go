@@ -52,9 +52,14 @@ func newScopeTest(t *testing.T) *scopeTest {
 	}
 
 	for _, name := range []string{"mine", "other"} {
-		if _, err := s.Workspaces.Create(t.Context(), wire.WorkspaceRequest{Name: name, BindDirs: []string{a.bound, dir + "/none"}}); err != nil {
+		vanished := t.TempDir()
+		if _, err := s.Workspaces.Create(t.Context(), wire.WorkspaceRequest{Name: name, BindDirs: []string{a.bound, vanished}}); err != nil {
 			t.Fatal(err)
 		}
+		if err := os.Remove(vanished); err != nil {
+			t.Fatal(err)
+		}
+
 		a.put(dir+"/workspaces/"+name+"/file", name)
 		// Write the session's record as Manager.Create does.
 		id := "s_" + strings.Repeat(map[string]string{"mine": "a", "other": "b"}[name], 10)

@@ -456,6 +456,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 		"empty":         {},
 		"root":          {Name: "x", RootDir: "relative"},
 		"bind":          {Name: "x", BindDirs: []string{"relative"}},
+		"missing bind":  {Name: "x", BindDirs: []string{t.TempDir() + "/typo"}},
 		"shell":         {Name: "x", ScriptShell: "sh"},
 		"zero":          {Name: "x", RootDir: "/a\x00b"},
 		"time":          {Name: "x", ScriptTimeoutS: -1},
