@@ -75,7 +75,7 @@ func (opts *addOwnKeyOptions) run(ctx context.Context, e *installenv.Env, c *fac
 
 	if !c.WantsJSON() {
 		if holder, _ := p.Team().KeyHolder(key.Fingerprint); holder != nil && holder.Admin {
-			c.Notef("The added key cannot sign the member list. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.keyFile))
+			c.Notef("The new key cannot add or remove members yet. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.keyFile))
 		}
 	}
 
