@@ -74,4 +74,9 @@
 //   - The carrier waits 20 minutes for a reboot to begin.
 //
 // The package must know neither how the plane is reached nor how sessions are created.
+//
+// # Rebooting beside an inhibitor
+//
+// --reboot waits up to 15 minutes for dpkg, rpm or systemd-inhibit, and then reboots anyway. Since systemd 257, doing so
+// requires root or a sudoers rule for systemctl reboot --ignore-inhibitors.
 package orderrun

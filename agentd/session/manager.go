@@ -32,6 +32,12 @@
 // Running jobs continue, but new commands and relayed connections cannot start, and the agent cannot restart. fleet
 // order cancel --running frees tasks, as does fleet kill over a connection that is still open.
 //
+// # Working on a broken disk
+//
+//   - If the home directory is missing or inaccessible, pass --dir /.
+//   - If a machine was stopped or drained before its disk became read-only, fleet cannot undo that. Use ssh to repair the
+//     disk first. Without systemd, an agent cannot start on a read-only disk.
+//
 // The package knows nothing about HTTP, API tokens or the plane.
 package session
 

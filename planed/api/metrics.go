@@ -52,7 +52,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 		Name: "fleet_checks_total", Help: "Check-ins, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
 	for s, name := range map[machinecred.Validity]string{
 		machinecred.Unknown: "unauthorized", machinecred.Current: "current", machinecred.Next: "next",
-		machinecred.Behind: "behind", machinecred.Revoked: "revoked", machinecred.Barred: "barred",
+		machinecred.Behind: "behind", machinecred.Revoked: "revoked", machinecred.Barred: "barred", // a bearer token in place of a certificate
 	} {
 		m.checkInsByValidity[s] = checkIns.WithLabelValues(name)
 	}

@@ -13,6 +13,11 @@
 // out the before-restore file and every older one.
 //
 //	zcat -f audit.log* | sort -t: -k2,2n -u >all.jsonl
+//
+// # The new file's permissions
+//
+// After a rotation, the new file keeps the mode, ACL and group. If the plane cannot set that group, it does not rotate,
+// so give a log shipper an ACL instead.
 package audit
 
 import (

@@ -53,5 +53,14 @@
 // that ran last, and copy its new key to the others. Then replace the root and intermediate certificates and the gate
 // token.
 //
+// # What replicas do not share
+//
+//   - The root's private key, and keys in a PKCS #11 token: Replicas share only a token's URI, so every host needs access
+//     to the token.
+//   - --audit-sink: Each sink receives the whole log, so give each replica its own file.
+//   - Rate limits on failed logins and user changes: Three replicas allow three times as many.
+//   - --tls-cert, --tls-key, owner.invite: Install certificates on each host. An invitation is on the host where you
+//     created it.
+//
 // The package must not know about HTTP or any particular store implementation.
 package replica

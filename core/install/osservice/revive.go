@@ -22,6 +22,10 @@ import (
 //
 // The invariant: the crontab line overrides no decision. It acts only while the account lingers and the unit is enabled, and only on a
 // manager that has failed or has never tried to start the unit. fleet adds the line once, so deleting it is a decision too.
+//
+// If cron or polkit is missing, the agent stays down until the next login, or after a late mount, until fleet start. A dead manager also
+// stays down while the account has a session, such as a detached tmux, until that ends or someone logs in. Like any cron job, the line
+// waits while a hard-mounted home does not respond, so its runs add up until then.
 
 // reviveCommand is the format of the line's command, with the account's name and ID, and the unit. Enabling lingering again starts
 // the manager, unless the account has a session. The command exits with 0 if it has nothing to repair, because some cron daemons

@@ -24,5 +24,14 @@
 // If nobody is an administrator on both sides, each workstation stays on the side that it saw first. Users then
 // delete the other side's files, and reclaim its machines with fleet team sync --take-over.
 //
+// # A full history
+//
+// An administrator recreates the team, and its machines stay installed:
+//
+//	fleet team forget --keep-machines
+//	fleet team init ~/new-team
+//	fleet team add mo --key mo.pub --invite mo.invite    # for each member
+//	fleet team sync --take-over
+//
 // The package must not know where lists are stored, or how they travel. agentd links it, so it must stay small.
 package teamlist

@@ -43,6 +43,29 @@
 //   - vouch: a key vouches for a change if its signature counts as its owner's consent.
 //   - witness: a machine or workstation whose state shows what a restored server has lost.
 //
+// # Adding a field that a machine reports
+//
+//  1. core/protocol/wire/checkin.go: the field in CheckBody, which the machine sends.
+//  2. core/protocol/wire/machine.go: the field in MachineAgent, which is stored and shown to users.
+//  3. agentd/agent/checkin.go: the value in checkInBody. Read it from memory, because check-ins must never block (R17).
+//  4. planed/machine/checkin.go: copy it in copyReport, with SanitizeShortText, which limits the length and removes
+//     network addresses. Increment bodyFormat above it.
+//  5. Write the golden files, the OpenAPI document and the shapes, and check the difference: go test ./core/protocol/wire
+//     ./planed/api -update && go test -tags lint ./contrib/test/catalog -run Shapes -update.
+//  6. To show it without --json: describeAgent in core/cli/machine/show.go.
+//
+// # Adding a flag of fleet run that reaches the agent
+//
+//  1. core/protocol/wire/order.go: the field in Order, with omitempty, because released agents reject unknown fields.
+//  2. core/protocol/wire/level.go: a new level.
+//  3. core/workstation/batch/orderspec/work.go: the field in Work, and its copy in Work.BaseOrder.
+//  4. core/workstation/batch/older.go: skip the agents below that level.
+//  5. core/workstation/batch/args.go: the flag in runFlagsOf, so that colleagues see it in the batch's record.
+//  6. core/protocol/orderformat/limits.go: a case in optionBarredToLimitedKey, unless a limited key may use the flag.
+//  7. core/cli/order/flags.go: the flag, and its copy in buildJob.
+//  8. agentd/agent/ordersessions.go: its effect, in startCommandSession.
+//  9. Write the golden files and the shapes, as for a field above.
+//
 // The package imports only the standard library, and avoids the packages that open sockets to keep the helper
 // binaries small.
 package wire

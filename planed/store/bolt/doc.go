@@ -41,4 +41,8 @@
 //
 // The file export.reserve holds a third of the audit log's size. After an upgrade or an export that used it, the
 // plane creates it once the disk has twice that much free.
+//
+// # Space for an export
+//
+// The plane also reserves a third of the audit log's size, for a planed audit export to a .gz file on the same disk.
 package bolt

@@ -59,4 +59,9 @@
 //   - search_path=SCHEMA uses an existing schema other than public.
 //   - default_query_exec_mode=cache_describe avoids server-side prepared statements, for poolers such as PgBouncer
 //     1.18 in transaction mode. PgBouncer also rejects search_path: set that with ALTER ROLE.
+//
+// # Upgrades
+//
+// An upgrade stops the running plane only if the new version can log in to the database. It cannot test a connection
+// string that is a systemd credential.
 package postgres

@@ -71,6 +71,9 @@
 //
 // # Ambiguous names
 //
+// A release for gw follows that machine's renames, and goes to its replacement. If the machine is deleted instead, the
+// next machine with its last name gets the release.
+//
 // If a user renames the machine gw, and gives another machine that name, fleet cannot tell which one a release for gw
 // means. Whichever has the release keeps getting updates, but the other does not receive it. The overview prints the
 // commands that settle the question.
