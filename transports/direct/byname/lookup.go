@@ -30,25 +30,7 @@ type resolver struct {
 }
 
 func systemResolver() resolver {
-	return resolver{builtin: lookupWithZones, getent: runGetent}
-}
-
-// lookupWithZones restores the zones that LookupNetIP drops, without which a link-local address is useless. LookupIPAddr
-// alone would not do, because it cannot ask for one family.
-func lookupWithZones(ctx context.Context, family, host string) ([]netip.Addr, error) {
-	addrs, err := net.DefaultResolver.LookupNetIP(ctx, family, host)
-	if !slices.ContainsFunc(addrs, func(ip netip.Addr) bool { return ip.Unmap().Is6() && ip.IsLinkLocalUnicast() }) {
-		return addrs, err
-	}
-
-	all, err := net.DefaultResolver.LookupIPAddr(ctx, host)
-	var zoned []netip.Addr
-	for _, a := range all {
-		if ip, _ := netip.AddrFromSlice(a.IP); slices.Contains(addrs, ip) {
-			zoned = append(zoned, ip.WithZone(a.Zone))
-		}
-	}
-	return zoned, err
+	return resolver{builtin: net.DefaultResolver.LookupNetIP, getent: runGetent}
 }
 
 // LookupHost is like net.Resolver.LookupHost, for a client that must try each address itself.
