@@ -17,5 +17,5 @@ func printServerKeysReminder(c *command.Call, name string, isAdded bool) {
 		c.Notef("To restore the server, %s also needs fleet-recovery.key and root.key. fleet does not share them, so use your password manager.", name)
 		return
 	}
-	c.Notef("If %s had the server keys or first.backup, replace them: fleet setup USER@HOST --new-keys", name)
+	c.Notef("If %s had the server keys or first.backup: fleet setup USER@HOST --new-keys", name)
 }
