@@ -109,7 +109,7 @@ var exemptCommands = map[string][]string{
 		"team upgrade", "team save", "team allow", "team forget", "team backup", "team recover", "plugin install",
 		"plugin rm", "plugin test", "plugin relay", "trust", "trust rm", "host link", "host audience", "host unlink",
 		"host import", "depot use", "depot copy-from", "depot forget", "depot serve", "artifact build", "artifact bundle",
-		"artifact retire", "artifact trust", "mux serve",
+		"artifact retire", "artifact trust", "mux serve", "ssh-setup", "ssh-proxy",
 	},
 	// R59 applies to the rest, and names them as untested.
 	"changes only a host or the depot, so the plane has no answer to hold back": {

@@ -208,7 +208,7 @@ func cmdOff(ts *testscript.TestScript, neg bool, args []string) {
 
 func (k *kiosk) checkBody() string {
 	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}, Readiness: new(wire.CheckReadiness), FeatureAnswers: wire.AgentFeatures,
-		Releases: k.releases})
+		Level: wire.CurrentLevel, Releases: k.releases})
 	return string(body)
 }
 
