@@ -112,9 +112,6 @@ func (s builtInShelf) writeToken(reservation Reservation) (string, error) {
 	return builtIn.signed.tokenForScope(ShelfTokenScope(s.id)).Reveal(), nil
 }
 
-// maxDirectPutBytes is the size, in bytes, up to which Put first tries without asking what the depot has. That saves a round trip.
-const maxDirectPutBytes = 128 << 10
-
 func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name string, data []byte, until time.Time) error {
 	token, err := s.writeToken(reservation)
 	if err = errors.Join(err, CheckShelfObject(name, data)); err != nil {
@@ -129,7 +126,8 @@ func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name str
 	path := PathShelfUploads + s.id + "/" + name + "?" + query.Encode()
 	w := &SlotWriter{client: s.client, grant: &wire.DepotGrant{Token: token}}
 	digest := sha256Hex(data)
-	if len(data) <= maxDirectPutBytes && w.putFromStart(ctx, path, digest, data, defaultIdleTimeout) == nil {
+	// Asking first what the depot has, and whether it accepts the rest, would take two more round trips.
+	if w.putFromStart(ctx, path, digest, data, defaultIdleTimeout) == nil {
 		return nil
 	}
 

@@ -2,7 +2,6 @@ package depot
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -11,7 +10,6 @@ import (
 	"hash"
 	"io"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -46,36 +44,14 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 	}
 
 	k := &ShelfArchive{SlotSecret: rand.Text(), DecryptionKey: key.Secret().Reveal(), Prefix: prefix}
-	slot := filesSlot(&k.OrderFiles)
-	var uploads errgroup.Group // a failure cancels no other upload, which could then arrive after the caller's cleanup
-	uploads.SetLimit(maxParallelPieces)
-	var failed atomic.Bool
+	readers := MarkAcceptsCompression([]string{key.PublicKey()}) // every program that knows releases can decompress
+	put := func(o Object, data []byte) error {
+		return shelf.Put(ctx, reservation, k.objectName(o.SequenceNumber), data, time.Time{})
+	}
 
-	err = forEachPiece(archive, &k.OrderFiles, func(number int, piece []byte, last bool) error {
-		if failed.Load() {
-			return uploads.Wait()
-		}
-
-		// Every program that knows releases can read it.
-		data, err := Object{slot, StreamFiles, number}.Seal(MarkAcceptsCompression([]string{key.PublicKey()}), piece, last)
-		if err != nil {
-			return err
-		}
-
-		k.StoredBytes += int64(len(data))
-		k.ObjectMACs = append(k.ObjectMACs, trailingMACHex(data))
-		uploads.Go(func() error {
-			err := shelf.Put(ctx, reservation, k.objectName(number), data, time.Time{})
-			if err != nil {
-				failed.Store(true)
-			}
-			return err
-		})
-
-		return nil
-	})
-
-	return k, cmp.Or(err, uploads.Wait())
+	// A failure cancels no other upload, which could then arrive after the caller's cleanup.
+	k.ObjectMACs, k.StoredBytes, err = sendPieces(archive, &k.OrderFiles, readers, maxParallelPieces, put, func() {})
+	return k, err
 }
 
 // UploadIndex uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
