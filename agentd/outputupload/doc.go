@@ -8,7 +8,7 @@
 //     and is removed when the depot has the last object, or when the upload can never succeed.
 //  3. The checkpoint names the range of the next object before the first attempt to send it. After a crash or a lost
 //     answer, the same number is therefore sent with the same range (see package depot). The encrypted object of a slow
-//     upload is kept beside the checkpoint, but only so that the upload can continue at the byte.
+//     upload, or of one that is ahead of the checkpoint, is kept beside it, but only so that it can continue at the byte.
 //
 // If the checkpoint cannot be saved, the upload continues from memory. A crash can then make the reader miss some output,
 // and the reader says so.

@@ -28,6 +28,11 @@ func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
 	return b.Download(ctx, PathObjects+o.Name())
 }
 
+// Locate implements Storage.
+func (b BuiltIn) Locate(o Object) (*Client, string, error) {
+	return b.Client, PathObjects + o.Name(), nil
+}
+
 // Reserve implements Storage.
 func (b BuiltIn) Reserve(ctx context.Context, need ReserveOptions) (Reservation, error) {
 	signed, err := b.requestReservation(ctx, PathRooms, need)

@@ -44,13 +44,11 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 	}
 
 	k := &ShelfArchive{SlotSecret: rand.Text(), DecryptionKey: key.Secret().Reveal(), Prefix: prefix}
-	readers := MarkAcceptsCompression([]string{key.PublicKey()}) // every program that knows releases can decompress
-	put := func(o Object, data []byte) error {
+	readers := MarkAcceptsCompression([]string{key.PublicKey()})  // every program that knows releases can decompress
+	put := func(_ context.Context, o Object, data []byte) error { // a cancelled upload could arrive after the caller's cleanup
 		return shelf.Put(ctx, reservation, k.objectName(o.SequenceNumber), data, time.Time{})
 	}
-
-	// A failure cancels no other upload, which could then arrive after the caller's cleanup.
-	k.ObjectMACs, k.StoredBytes, err = sendPieces(archive, &k.OrderFiles, readers, maxParallelPieces, put, func() {})
+	k.ObjectMACs, k.StoredBytes, err = sendPieces(ctx, archive, &k.OrderFiles, readers, maxParallelPieces, put)
 	return k, err
 }
 

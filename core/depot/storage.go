@@ -11,6 +11,8 @@ import (
 type Storage interface {
 	// Get returns an object's bytes, which are not verified yet, or ErrObjectNotFound.
 	Get(ctx context.Context, o Object) ([]byte, error)
+	// Locate returns where Get downloads an object. It does not use the network, and always returns the client.
+	Locate(o Object) (client *Client, objectURL string, err error)
 	// Reserve reserves space for one batch.
 	Reserve(ctx context.Context, r ReserveOptions) (Reservation, error)
 	// Shelf returns the shelf of the team with this identity. It does not use the network.

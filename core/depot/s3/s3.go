@@ -108,15 +108,24 @@ func (b *Bucket) presignGet(o depot.Object, lifetime time.Duration) (*url.URL, e
 	return objectURL, nil
 }
 
+// Locate implements depot.Storage.
+func (b *Bucket) Locate(o depot.Object) (*depot.Client, string, error) {
+	objectURL, err := b.presignGet(o, time.Hour)
+	if err != nil {
+		return b.Client, "", err
+	}
+	return b.Client, objectURL.RequestURI(), nil
+}
+
 // Get implements depot.Storage.
 func (b *Bucket) Get(ctx context.Context, o depot.Object) ([]byte, error) {
-	objectURL, err := b.presignGet(o, time.Hour)
+	_, objectURL, err := b.Locate(o)
 	if err != nil {
 		return nil, err
 	}
 	var data []byte
 	err = RetryWhileBusy(ctx, func() (err error) {
-		data, err = b.Download(ctx, objectURL.RequestURI())
+		data, err = b.Download(ctx, objectURL)
 		return err
 	})
 	return data, err

@@ -84,9 +84,9 @@ type uploadDestination struct {
 // A destinationFunc authorizes a request for an upload, and returns its destination.
 type destinationFunc func(*http.Request) (uploadDestination, error)
 
-// uploadKeyFor returns where an object's unfinished upload is kept. Each object of depot.StreamFiles has its own.
+// uploadKeyFor returns where an object's unfinished upload is kept. Each piece of an archive has its own.
 func uploadKeyFor(slot, object string) string {
-	if strings.HasPrefix(object, depot.StreamFiles+".") {
+	if strings.HasPrefix(object, depot.StreamFiles+".") || isFetchedObject(object) {
 		return slot + "." + object
 	}
 	return slot

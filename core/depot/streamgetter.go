@@ -1,0 +1,73 @@
+package depot
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+)
+
+// maxObjectsAhead limits the objects that wait for an earlier one.
+const maxObjectsAhead = 12
+
+// StreamGetter is Storage.Get for the consecutive objects of one stream, whose length is unknown. It downloads later objects
+// into memory meanwhile. It is not safe for concurrent use. The caller must close it.
+type StreamGetter struct {
+	storage Storage
+	ahead   *Lookahead
+	isLong  atomic.Bool
+	// objects is indexed by the number modulo its length, which is the lookahead's horizon.
+	objects [maxObjectsAhead]partialDownload
+}
+
+// NewStreamGetter returns the getter for the stream that begins with this object.
+func NewStreamGetter(ctx context.Context, storage Storage, first Object) *StreamGetter {
+	g := &StreamGetter{storage: storage}
+	end := func() int {
+		if !g.isLong.Load() { // most streams are tiny, and need no further connection
+			return 0
+		}
+		return MaxStoredArchiveBytes / FilesPieceBytes
+	}
+
+	attempt := func(ctx context.Context, number int, isOptional bool) error {
+		client, objectURL, err := storage.Locate(Object{first.Slot, first.Stream, number})
+		if err != nil {
+			return err
+		}
+		object := &g.objects[number%maxObjectsAhead]
+		object.isOptional = isOptional
+		object.onProgress = func() {
+			if number > first.SequenceNumber || object.data.Cap() > FilesPieceBytes/16 { // the capacity is the announced size
+				g.isLong.Store(true)
+			}
+		}
+		return client.resumeDownload(ctx, objectURL, object)
+	}
+
+	client, _, _ := storage.Locate(first)
+	g.ahead = client.startLookahead(ctx, MaxStoredArchiveBytes/FilesPieceBytes,
+		lookaheadStream{first: first.SequenceNumber, end: end, horizon: maxObjectsAhead, attempt: attempt})
+	return g
+}
+
+// Get returns the object that follows the last one that it returned.
+func (g *StreamGetter) Get(ctx context.Context, o Object) ([]byte, error) {
+	object := &g.objects[o.SequenceNumber%maxObjectsAhead]
+	await := func() error { return g.ahead.Await(o.SequenceNumber) }
+	err := await()
+	if err != nil && object.length > 0 {
+		err = retryUntilStalled(ctx, userStallTimeout, await)
+	}
+
+	data := object.data.Bytes()
+	if err != nil && object.length == 0 && !errors.Is(err, ErrObjectNotFound) {
+		data, err = g.storage.Get(ctx, o) // it is not optional, and waits for a busy bucket
+	}
+	if err == nil {
+		*object = partialDownload{}
+	}
+	return data, err
+}
+
+// Close ends the downloads.
+func (g *StreamGetter) Close() { g.ahead.Stop() }

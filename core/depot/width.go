@@ -1,0 +1,167 @@
+package depot
+
+import (
+	"cmp"
+	"net/http"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A transfer's width is the number of its connections. All but one are optional, and both the depot and the link limit them.
+const (
+	// MaxWidth fills 1 Gbit/s at a round trip of 100 ms.
+	MaxWidth = 8
+	// HeaderSpare is in each response of the built-in depot. It is TextBusy, or the port on which the connection arrived.
+	HeaderSpare = "Fleet-Spare"
+	TextBusy    = "busy"
+	// HeaderOptional marks a request that a busy depot should refuse, closing its connection.
+	HeaderOptional = "Fleet-Optional"
+)
+
+const (
+	sampleInterval = 50 * time.Millisecond
+	// minFastRate is the throughput, in bytes per second, below which a transfer takes only its fair share of a full link.
+	minFastRate = 4 << 20
+	// minQueueDelay is the least wait in a queue that shows a full link.
+	minQueueDelay = 10 * time.Millisecond
+
+	// These lengths are in periods (see widthTrial).
+	fullPeriods   = 2 // on a slow link with a queue, before the transfer narrows
+	settlePeriods = 2 // on a slow link without one, before the comparison
+	meanPeriods   = 3 // of each side of the comparison
+)
+
+// initialWidth returns the width for a stream. Its connections start together, because one that opens when the link is
+// already full leaves TCP's slow start at once, and is slow for many seconds.
+func initialWidth(objects int) int {
+	switch {
+	case objects < maxParallelPieces: // narrowing would waste too large a share of its bytes
+		return 1
+	case objects < 4*MaxWidth:
+		return maxParallelPieces
+	}
+	return MaxWidth
+}
+
+// linkState is what a client has seen of its depot and the way there. It is safe for concurrent use.
+type linkState struct {
+	bytes      atomic.Int64 // sent and received
+	lastActive atomic.Pointer[activityConn]
+	lastHeader atomic.Pointer[http.Header] // of a response
+}
+
+// linkSample describes a link at one moment. The round trips are 0 if they are unknown.
+type linkSample struct {
+	at                       time.Time
+	bytes                    int64
+	shortestTrip, recentTrip time.Duration
+}
+
+func (s *linkState) sample() linkSample {
+	sample := linkSample{at: time.Now(), bytes: s.bytes.Load()}
+	if conn := s.lastActive.Load(); conn != nil {
+		sample.shortestTrip, sample.recentTrip = roundTrips(conn.Conn)
+	}
+	return sample
+}
+
+// allowedWidth returns the width that the depot allows, judging by its latest response.
+func (c *Client) allowedWidth(isUpload, isFast bool) int {
+	header := c.link.lastHeader.Load()
+	if header == nil {
+		return 1
+	}
+
+	switch spare := header.Get(HeaderSpare); {
+	case spare == TextBusy:
+		return 1
+	case c.usesPlanePort() && spare != planePort: // nginx may be in between, whose few connections also carry check-ins
+		return 1
+	case spare != "", header.Get(wire.HeaderLevel) == "": // a bucket states no level
+		return MaxWidth
+	case isFast && !isUpload: // an older depotd cannot decline a connection, and resumes only one upload for each order
+		return maxParallelPieces
+	}
+	return 1
+}
+
+// usesPlanePort reports whether the client reaches depotd on port 443.
+func (c *Client) usesPlanePort() bool {
+	if c.portDialer != nil {
+		return c.portDialer.history.usedPlanePort.Load()
+	}
+	u, err := url.Parse(c.url)
+	return c.pin != "" && (err != nil || u.Port() == "" || u.Port() == planePort)
+}
+
+// widthTrial finds the width that a link allows, in periods of a second or ten round trips, whichever is longer.
+//
+// A fast link keeps its width. A slow link whose round trip grows is full, and gets one connection. Without such a queue, a slow
+// link either loses packets at random, where further connections harm nobody, or it is full behind a policer. The trial then
+// compares four connections with eight: only a link with room rewards the others with nearly their share.
+type widthTrial struct {
+	width  int
+	isFast bool // in the last period
+
+	periodStart  linkSample
+	shortestTrip time.Duration
+	sawRoom      bool // in this period
+	slow, full   int  // the number of such periods in a row
+
+	baseRate  float64 // at the lower width, in bytes per second
+	baseWidth int
+	gain      float64 // the sum over all later periods: 1 if the rate has grown like the width, and 0 if not at all
+}
+
+// observe takes a sample, and the number of connections that are at work.
+func (t *widthTrial) observe(now linkSample, running int) {
+	if t.periodStart.at.IsZero() || running == 0 {
+		t.periodStart = now
+	}
+	if now.shortestTrip > 0 {
+		t.shortestTrip = min(cmp.Or(t.shortestTrip, now.shortestTrip), now.shortestTrip)
+		isFar := t.shortestTrip >= minQueueDelay // a near peer may be a proxy, which hides the link
+		t.sawRoom = t.sawRoom || (isFar && now.recentTrip-t.shortestTrip < max(t.shortestTrip/4, minQueueDelay))
+	}
+
+	elapsed := now.at.Sub(t.periodStart.at)
+	bytes := float64(now.bytes - t.periodStart.bytes)
+	t.isFast = t.isFast || bytes >= minFastRate*max(elapsed.Seconds(), 0.25)
+	if elapsed >= max(time.Second, 10*t.shortestTrip) {
+		t.endPeriod(bytes/elapsed.Seconds(), running)
+		t.periodStart, t.sawRoom = now, false
+	}
+}
+
+func (t *widthTrial) endPeriod(rate float64, running int) {
+	t.isFast = rate >= minFastRate
+	t.slow++
+	t.full++
+	if t.sawRoom {
+		t.full = 0
+	}
+
+	compared := t.slow - settlePeriods - meanPeriods - 1 // the new connections get one period to start
+	switch {
+	case t.isFast || running < 2:
+		t.slow, t.full = 0, 0
+	case t.full >= fullPeriods:
+		t.width = 1
+	case t.slow == settlePeriods:
+		t.width, t.baseRate, t.gain = min(t.width, maxParallelPieces), 0, 0
+	case t.slow > settlePeriods && compared < 0:
+		t.baseRate += rate / meanPeriods
+		t.baseWidth = running
+		if compared == -1 {
+			t.width = MaxWidth
+		}
+	case compared > 0 && running > t.baseWidth:
+		t.gain += (rate/t.baseRate - 1) / (float64(running)/float64(t.baseWidth) - 1)
+		if compared >= meanPeriods && t.gain < 0.4*float64(compared) {
+			t.width = 1
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package depot
+
+import (
+	"testing"
+	"time"
+)
+
+func TestTrialLeavesFullLinkToNeighbours(t *testing.T) {
+	const far = 100 * time.Millisecond
+	fixed := func(mbit int) func(int) int { return func(int) int { return mbit * 1e6 / 8 } }
+	besideNeighbour := func(width int) int { return 10e6 / 8 * width / (width + 1) }
+	lossy := func(width int) int { return width * 2e6 / 8 }
+
+	for _, c := range []struct {
+		name             string
+		shortest, recent time.Duration
+		rate             func(width int) int // in bytes per second
+		after            time.Duration
+		want             int
+	}{
+		{"fast and full", far, 2 * far, fixed(200), time.Minute, 4},
+		{"slow and full", far, 2 * far, fixed(10), 3 * time.Second, 1},
+		{"a policer", far, far, fixed(10), time.Minute, 1},
+		{"a policer with a neighbour", far, far, besideNeighbour, time.Minute, 1},
+		{"random loss", far, far, lossy, time.Minute, MaxWidth},
+		{"slow behind a nearby proxy", time.Millisecond, time.Millisecond, lossy, 3 * time.Second, 1},
+		{"unknown round trips", 0, 0, lossy, 3 * time.Second, 1},
+		{"the slow start of a satellite link", 6 * far, 6 * far, fixed(1), 10 * time.Second, 4},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			trial := widthTrial{width: 4}
+			sample := linkSample{at: time.Unix(1, 0), shortestTrip: c.shortest, recentTrip: c.recent}
+			for range c.after / sampleInterval {
+				sample.at = sample.at.Add(sampleInterval)
+				sample.bytes += int64(c.rate(trial.width)) / int64(time.Second/sampleInterval)
+				trial.observe(sample, trial.width)
+			}
+
+			if trial.width != c.want {
+				t.Errorf("got the width %d, want %d", trial.width, c.want)
+			}
+		})
+	}
+}
