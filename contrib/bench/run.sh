@@ -85,11 +85,11 @@ if why=$("$dir/lab" check 2>&1); then
   if [ "${1:-}" = completion ]; then exit; fi
   echo "== commands, copies, watches and sessions (ms, medians)"
   go run ./contrib/bench/reach "$bin"
-  echo "== downloads, ciphers and scrollback with the latest release"
+  echo "== the depot, ciphers and scrollback with the latest release"
   latest=$(sed -n 's/.*{Commit: "\(.\{12\}\).*/\1/p' contrib/test/released/released.go | tail -n 1)
   HOME=$home go test -tags integration ./contrib/test/released -run "CommandsAndFlags/${latest:0:7}" >/dev/null # builds it
-  for part in download cipher scrollback; do
-    go run ./contrib/bench/reach ".cache/released/$latest/bin" $part
+  for part in depot cipher scrollback; do
+    go run ./contrib/bench/reach -rows mid ".cache/released/$latest/bin" $part
   done
   echo "== upload of 16 MiB, compared with scp"
   HOME=$home go test -run '^$' -bench Upload -benchtime 5x ./core/ssh

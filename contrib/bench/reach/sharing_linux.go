@@ -4,11 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
-	"net/http/httptest"
-	"os"
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
@@ -24,13 +19,6 @@ func fairLink(perSecond int) lab.Distance {
 func sharing(ctx context.Context, b *bench) error {
 	relayed := func(f farBox) error { return f.withDepot(f.echoesAtDepot) }
 	return onFarBox(ctx, b, farBox.echoesOverSSH, farBox.echoesBehindOneQueue, relayed, farBox.copiesBesideShell)
-}
-
-// upload measures fleet run --file at a distance.
-func upload(ctx context.Context, b *bench) error {
-	return onFarBox(ctx, b, func(f farBox) error {
-		return f.withDepot(f.uploads)
-	})
 }
 
 // throughput measures a file's way to the depot and on to a machine, without a limit on the link's speed.
@@ -127,47 +115,4 @@ func (f farBox) copiesBesideShell() error {
 	}
 
 	return f.inWindow("fleet shell box", func(p *typist) error { return errors.Join(p.begin(), copies("beside a shell")) })
-}
-
-// uploads drains the machine, so that no download competes for the link or the CPU. The workstation borrows its link.
-func (f farBox) uploads() error {
-	server, err := f.serveTLS(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := saveAndFlush(f.dir+"/received", r.Body); err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-		}
-	}))
-	if err != nil {
-		return err
-	}
-	defer server.Close()
-
-	far := lab.Distance{RoundTrip: roundTrip / 2, BytesPerSecond: fastBytes}
-	if err := errors.Join(f.script("head -c 100M /dev/urandom >large; fleet drain box"), f.setDistance(far)); err != nil {
-		return err
-	}
-
-	change := func() error { return f.script("echo >>large") } // fleet would reuse an earlier upload
-	return turnsApart(5, change,
-		f.behindLink("curl, 100 MiB", "curl -fsSk -T large "+server.URL+"/"),
-		f.behindLink("fleet run --file, 100 MiB", "fleet run box --detach --file large -- true"))
-}
-
-// serveTLS starts a server that the lab's hosts can reach.
-func (b *bench) serveTLS(handler http.Handler) (*httptest.Server, error) {
-	listener, err := net.Listen("tcp", b.lab.PlaneAddr()+":0")
-	if err != nil {
-		return nil, err
-	}
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: handler}}
-	server.StartTLS()
-	return server, nil
-}
-
-func saveAndFlush(path string, content io.Reader) error {
-	file, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(file, content)
-	return errors.Join(err, file.Sync(), file.Close())
 }

@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -26,6 +27,8 @@ type Distance struct {
 	Queue time.Duration
 	// Fair gives each connection its own queue and an equal share, as a router with fair queueing does.
 	Fair bool
+	// Loss is the share of data segments that are dropped at random.
+	Loss float64
 }
 
 // Link delays the IP packets between a host and the router, so that TCP itself sees the distance. A proxy such as package wan
@@ -108,7 +111,14 @@ func (k *Link) Set(ctx context.Context, d Distance) error {
 
 	root := fmt.Sprintf("ip route replace %s/32 via %s src %s congctl cubic\nip route replace %[2]s/32 dev %[4]s congctl cubic",
 		addr, routerAddr(l.id), operatorAddr(l.id), l.linkName())
+	segments := "ip link set " + k.deviceName() + " gso_max_segs 65535"
+	if d.Loss > 0 { // otherwise one loss takes up to 64 KiB
+		segments = "ip link set " + k.deviceName() + " gso_max_segs 1"
+	}
+
 	return errors.Join(
+		l.in(ctx, k.hostNamespace(), segments),
+		l.in(ctx, "router", segments),
 		l.in(ctx, k.hostNamespace(), "ip route replace default "+fromHost),
 		l.in(ctx, "router", "ip route replace "+addr+"/32 "+fromRouter),
 		run(ctx, root, "sh", "-e"))
@@ -166,7 +176,7 @@ func (k *Link) carry(from, to *os.File) {
 		}
 
 		wait := max(q.busyUntil.Sub(now), 0)
-		if wait > cmp.Or(d.Queue, 100*time.Millisecond) || len(q.packets) == maxInFlight {
+		if wait > cmp.Or(d.Queue, 100*time.Millisecond) || len(q.packets) == maxInFlight || (payload > 0 && rand.Float64() < d.Loss) {
 			continue
 		}
 

@@ -1,0 +1,264 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// depotRow is a link and the data that crosses it.
+type depotRow struct {
+	name, title string
+	mbit        int
+	loss        float64
+	makeData    func(farBox) error // creates the file or directory "data"
+	legs        []depotLeg
+}
+
+// depotLeg is one way through the depot. In the order of allLegs, each leaves what the next one needs.
+type depotLeg struct {
+	title    string
+	isUpload bool
+	measure  func(f farBox, ctx context.Context, id string) (time.Duration, error)
+}
+
+var (
+	getsLeg    = depotLeg{"a machine gets --file", false, farBox.machineGets}
+	fetchLeg   = depotLeg{"--fetch", true, farBox.fetchFromMachine}
+	submitsLeg = depotLeg{"a far workstation submits --file", true, farBox.workstationSubmits}
+	allLegs    = []depotLeg{getsLeg, fetchLeg, {"a far workstation saves fetched files", false, farBox.workstationSaves}, submitsLeg}
+)
+
+// depotRows has the names of the rows to measure, separated by commas.
+type depotRows string
+
+// measure prints the time of files that cross a distant link through the depot, as a fraction of curl's.
+func (names depotRows) measure(ctx context.Context, b *bench) error {
+	rows := []depotRow{
+		{"far", "256 MiB at 1 Gbit/s", 1000, 0, randomData(256), allLegs},
+		{"text", "256 MiB of text at 1 Gbit/s", 1000, 0, textData, []depotLeg{getsLeg, submitsLeg}},
+		{"lossy", "32 MiB at 50 Mbit/s with 0.5% loss", 50, 0.005, randomData(32), []depotLeg{getsLeg, fetchLeg}},
+		{"mid", "96 MiB at 200 Mbit/s", 200, 0, randomData(96), allLegs},
+		{"tree", "10,000 small files at 200 Mbit/s", 200, 0, treeData, allLegs},
+	}
+
+	var measures []func(farBox) error
+	for name := range strings.SplitSeq(string(names), ",") {
+		i := slices.IndexFunc(rows, func(r depotRow) bool { return r.name == name })
+		if i < 0 {
+			return fmt.Errorf("unknown row %q", name)
+		}
+		measures = append(measures, func(f farBox) error { return rows[i].measure(ctx, f) })
+	}
+
+	return onFarBox(ctx, b, func(f farBox) error {
+		return f.withDepot(func() (err error) {
+			for i := 0; i < len(measures) && err == nil; i++ {
+				err = measures[i](f)
+			}
+			return err
+		})
+	})
+}
+
+func randomData(mib int) func(farBox) error {
+	return func(f farBox) error { return f.script(fmt.Sprintf("head -c %dM /dev/urandom >data", mib)) }
+}
+
+func textData(f farBox) error {
+	return f.script("tar -cf - -C /usr include share/perl 2>/dev/null | head -c 8M >text; for i in $(seq 32); do cat text; done >data")
+}
+
+func treeData(f farBox) error {
+	for n := range 10_000 {
+		dir := fmt.Sprint(f.dir, "/data/", n/100)
+		content := make([]byte, n%8*1000+500)
+		rand.Read(content)
+		if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(fmt.Sprint(dir, "/", n), content, 0o644)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r depotRow) measure(ctx context.Context, f farBox) error {
+	far := lab.Distance{RoundTrip: roundTrip, BytesPerSecond: r.mbit * 1e6 / 8, Loss: r.loss}
+	err := errors.Join(f.script("rm -rf data"), r.makeData(f), f.script("tar -cf data.tar data"), f.reconnectAt(far))
+	if err != nil {
+		return err
+	}
+
+	curl, err := r.measureCurl(f)
+	if err != nil {
+		return err
+	}
+
+	times := make([][]time.Duration, len(r.legs))
+	for round := range farRounds {
+		// fleet would reuse an earlier upload of the same data.
+		if err := f.script("echo >>$(find data -type f | head -n 1)"); err != nil {
+			return err
+		}
+
+		id := fmt.Sprint(r.name, round)
+		for i, leg := range r.legs {
+			if err := f.script("rm -rf got; sync -f ."); err != nil {
+				return err
+			}
+			took, err := leg.measure(f, ctx, id)
+			if err != nil {
+				return err
+			}
+			times[i] = append(times[i], took)
+		}
+		if r.loss > 0 { // one round already takes a minute
+			break
+		}
+	}
+
+	fmt.Printf("%s; curl downloads in %.1f s, and uploads in %.1f s\n", r.title, curl[false].Seconds(), curl[true].Seconds())
+	for i, leg := range r.legs {
+		slices.Sort(times[i])
+		median := times[i][len(times[i])/2].Seconds()
+		fmt.Printf("  %-40s %5.1f s, %.2f of curl's time\n", leg.title+":", median, median/curl[leg.isUpload].Seconds())
+	}
+	return nil
+}
+
+// measureCurl returns curl's times by depotLeg.isUpload. A tree goes through tar, and text is not compressed.
+func (r depotRow) measureCurl(f farBox) (map[bool]time.Duration, error) {
+	server, err := f.serveTLS(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		if request.Method == http.MethodGet {
+			http.ServeFile(w, request, f.dir+"/data.tar")
+		} else if err := save(f.dir+"/received", request.Body); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	}))
+	if err != nil {
+		return nil, err
+	}
+	defer server.Close()
+
+	curl := "curl -fsSk -H Expect: " + server.URL + "/data"
+	scripts := map[bool]string{false: curl + " -o got", true: curl + " -T data.tar"}
+	if r.name == "tree" {
+		scripts = map[bool]string{false: "mkdir got; " + curl + " | tar -xC got", true: "tar -c data | " + curl + " -T -"}
+	}
+
+	times := map[bool]time.Duration{}
+	for isUpload, script := range scripts {
+		if err = f.script("rm -rf got received"); err == nil && r.loss > 0 {
+			times[isUpload], err = f.extrapolateCurl(script)
+		} else if err == nil {
+			times[isUpload], err = timed(f.behindLink("", script).do)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return times, nil
+}
+
+// extrapolateCurl estimates a transfer of minutes from its first 30 seconds, counting what has arrived.
+func (f farBox) extrapolateCurl(script string) (time.Duration, error) {
+	const sample, timedOut = 30 * time.Second, 28
+	size := `; wc -c <data.tar; cat got received 2>/dev/null | wc -c`
+	script = fmt.Sprintf("cd %s; %s -m %.0f 2>/dev/null || [ $? = %d ]%s", f.dir, script, sample.Seconds(), timedOut, size)
+	argv := f.link.Command("sh", "-ec", script)
+	began := time.Now()
+	out, err := exec.Command(argv[0], argv[1:]...).Output()
+
+	var total, arrived float64
+	if err == nil {
+		_, err = fmt.Sscan(string(out), &total, &arrived)
+	}
+	return time.Duration(float64(time.Since(began)) * total / max(arrived, 1)), err
+}
+
+func timed(do func() error) (time.Duration, error) {
+	began := time.Now()
+	err := do()
+	return time.Since(began), err
+}
+
+// machineGets measures from the order's claim to its command. The lab's hosts share one clock.
+func (f farBox) machineGets(ctx context.Context, id string) (time.Duration, error) {
+	command := `sh -c 'date +%s%N >~/began; rm -rf ~/data; mv data ~'`
+	if err := f.script("fleet run box -n --id " + id + " --file data -- " + command); err != nil {
+		return 0, err
+	}
+
+	text, err := f.host.Exec(ctx, "root", "cat", "/home/dana/began")
+	if err != nil {
+		return 0, err
+	}
+	began, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
+	if err != nil {
+		return 0, err
+	}
+	return f.timeFromClaim(id, time.Unix(0, began))
+}
+
+// fetchFromMachine measures from the order's claim until a workstation near the depot has saved the files.
+func (f farBox) fetchFromMachine(_ context.Context, id string) (time.Duration, error) {
+	err := f.script("fleet run box -n --id fetch-" + id + " --fetch /home/dana/data --to got")
+	ended := time.Now()
+	if err := errors.Join(err, f.script("diff -rq data got/box/data")); err != nil {
+		return 0, err
+	}
+	return f.timeFromClaim("fetch-"+id, ended)
+}
+
+func (f farBox) workstationSaves(_ context.Context, id string) (time.Duration, error) {
+	took, err := timed(f.behindLink("", "fleet --no-mux order output fetch-"+id+" --to got").do)
+	return took, errors.Join(err, f.script("diff -rq data got/box/data; fleet order free fetch-"+id+" --yes"))
+}
+
+func (f farBox) workstationSubmits(_ context.Context, id string) (time.Duration, error) {
+	took, err := timed(f.behindLink("", "fleet --no-mux run box -n --id submit-"+id+" --detach --not-before 1h --file data -- true").do)
+	return took, errors.Join(err, f.script("fleet order cancel submit-"+id))
+}
+
+func (f farBox) timeFromClaim(id string, until time.Time) (time.Duration, error) {
+	var order wire.OrderRecord
+	listed, err := f.cmd("fleet", "order", "ls", "--batch", id, "--jsonl").Output()
+	if err != nil || json.Unmarshal(listed, &order) != nil || order.ClaimedAt == nil {
+		return 0, fmt.Errorf("cannot read the order %s: %v: %s", id, err, listed)
+	}
+	return until.Sub(order.ClaimedAt.Time), nil
+}
+
+// serveTLS starts a server that the lab's hosts can reach.
+func (b *bench) serveTLS(handler http.Handler) (*httptest.Server, error) {
+	listener, err := net.Listen("tcp", b.lab.PlaneAddr()+":0")
+	if err != nil {
+		return nil, err
+	}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: handler}}
+	server.StartTLS()
+	return server, nil
+}
+
+func save(path string, content io.Reader) error {
+	file, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(file, content)
+	return errors.Join(err, file.Close())
+}
