@@ -134,9 +134,10 @@ $(TESTING): export FLEET_BIN = $(CURDIR)/$(BIN)
 $(TESTING): export RAPID_SEED ?= 1
 # An agent whose data is in memory refuses rotations and updates. The TMPDIR of a Mac is too long for the path of a socket.
 $(TESTING): export TMPDIR := $(if $(filter darwin-%,$(NATIVE)),/private/tmp,$(if $(filter tmpfs,$(shell stat -f -c %T "$${TMPDIR:-/tmp}")),/var/tmp,$(or $(TMPDIR),/tmp)))
-# gotestsum lists the failed and the skipped tests at the end, and records each test's time in .cache.
+# gotestsum lists the failed and the skipped tests at the end, and records each test's result in .cache.
 # Many tests mostly wait, so more run at once than there are cores.
-GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg --jsonfile-timing-events .cache/$@$(1).json -- -p 4 -parallel 5
+GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg --jsonfile-timing-events .cache/$@$(1).json -- -p 4 -parallel 5 \
+              $(if $(FLEET_CPU_LOG),-exec '"$(CURDIR)/contrib/test/cputime.sh"')
 INTEGRATION = -tags $(TAGS),integration -count=1 -timeout $(or $(TIMEOUT),80m)
 
 test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real programs; RACE=1 adds the race detector

@@ -47,6 +47,7 @@ func newWorldWithSharedHost(t *testing.T) (*world, *lab.Host) {
 		s = bootSharedHost(t)
 	}
 	t.Cleanup(func() { s.giveBack(t) })
+	recordCPUTime(t, s.lab)
 	return newWorldIn(t, bin, s.lab, s.lab.PlaneAddr()), s.host
 }
 

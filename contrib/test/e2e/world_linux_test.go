@@ -128,6 +128,7 @@ func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) 
 			t.Error(err)
 		}
 	})
+	recordCPUTime(t, l)
 
 	addr, err := at(ctx, l)
 	if err != nil {
@@ -213,6 +214,7 @@ func (w *world) endPlane(sig syscall.Signal) {
 	}
 	w.plane.Process.Signal(sig)
 	w.plane.Wait()
+	w.lab.Charge(w.plane.ProcessState)
 	w.plane = nil
 }
 
@@ -279,6 +281,7 @@ func (w *world) input(stdin, name string, args ...string) result {
 	var out, errOut bytes.Buffer
 	c.Stdin, c.Stdout, c.Stderr = strings.NewReader(stdin), &out, &errOut
 	err := c.Run()
+	w.lab.Charge(c.ProcessState)
 
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

@@ -37,7 +37,9 @@ func (h *Host) ExecInput(ctx context.Context, account string, stdin io.Reader, a
 	var stdout, stderr bytes.Buffer
 	cmd := command(ctx, pid, a, argv)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &stdout, &stderr
-	if err := cmd.Run(); err != nil {
+	err = cmd.Run()
+	h.lab.Charge(cmd.ProcessState)
+	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			err = errors.Join(err, cause)
 		}

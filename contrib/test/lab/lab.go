@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -33,6 +34,7 @@ type Lab struct {
 	log     Logger
 	watcher *watcher
 	closing chan struct{}
+	charged atomic.Int64 // nanoseconds of CPU time outside the hosts' cgroups
 
 	mu     sync.Mutex
 	record Record
