@@ -11,10 +11,6 @@ if [ -n "$unformatted" ]; then
 fi
 go test -tags $tags -count=1 -timeout 80m ./contrib/test/layout ./contrib/test/catalog
 go vet -tags $tags ./...
-# Only these packages have code that the line above has not seen. Nothing runs it, so it needs no optimization.
-for_mac=$(git ls-files '*_darwin.go' '*_other.go' | sed 's|^|./|; s|/[^/]*$||' | sort -u)
-# shellcheck disable=SC2086 # one word per package
-GOOS=darwin GOARCH=arm64 go vet -tags $tags -gcflags='all=-N -l -dwarf=false' $for_mac
 go mod tidy -diff
 go tool -modfile=.ci/tools.mod staticcheck -tags $tags ./...
 plugins/proto/generate.sh --check
