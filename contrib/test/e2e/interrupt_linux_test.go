@@ -33,9 +33,14 @@ func (w *world) interrupted(what string, c *exec.Cmd, says func() string, words 
 	select {
 	case <-done:
 	case <-time.After(interruptDeadline):
+		c.Process.Signal(syscall.SIGQUIT) // it prints its goroutines
+		select {
+		case <-done:
+		case <-time.After(interruptDeadline):
+			c.Process.Kill()
+			<-done
+		}
 		w.t.Errorf("%s: the command still runs: %s", what, says())
-		c.Process.Kill()
-		<-done
 		return
 	}
 
