@@ -63,7 +63,6 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 }
 
 func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.startTeam()

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // wipeHost leaves what a rebuild would: no agents, no files of releases, and a new host key.
@@ -23,7 +22,6 @@ ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
 ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub`
 
 func TestRebuildRecipesWork(t *testing.T) {
-	tier.BeforeRelease(t)
 	t.Parallel()
 	r := newGuideReader(t)
 	box := r.host(lab.HostSpec{Name: "box1", From: []string{"laptop"}, Accounts: []lab.Account{{Name: "dana"}, {Name: "app"}}})

@@ -18,7 +18,6 @@ import (
 )
 
 func TestReleasesGuideWorks(t *testing.T) { // R51, R53
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	use, _ := w.startDepot()

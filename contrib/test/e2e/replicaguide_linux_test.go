@@ -10,7 +10,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // forwardToServer takes the server's address. The lab has no DNS, so the load balancer's address stands for the plane's
@@ -18,7 +17,6 @@ import (
 const forwardToServer = `printf 'listen name\n bind :443,:8444\n server only %s\n' >/etc/haproxy/haproxy.cfg && systemctl restart haproxy`
 
 func TestDefaultServerGrowsToTwoReplicasAndLosesFirst(t *testing.T) { // R50
-	tier.BeforeRelease(t)
 	t.Parallel()
 	if _, err := exec.LookPath("haproxy"); err != nil {
 		t.Skip("HAProxy is not installed; contrib/setup.sh test installs it")

@@ -27,7 +27,11 @@ func TestNoUpgradeNeedsSiteVisit(t *testing.T) { // R4
 func testNoUpgradeNeedsSiteVisit(t *testing.T, release released.Release) {
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, release.Need(t).Bin)
+	need := release.Need
+	if release == released.Second { // the oldest agent that an order can update
+		need = release.NeedInCI
+	}
+	before := newWorldOf(t, need(t).Bin)
 	h := before.host(lab.HostSpec{})
 	key, public := before.newKey("leaver")
 	signers := before.saveScript("signers", readMatching(t, before.lab.KeyPath()+".pub")+"\n"+public+"\n")

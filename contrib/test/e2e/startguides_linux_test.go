@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // pendingUpgrade gives a host a local mirror with version 2 of a package, whose configuration file the administrator has edited.
@@ -26,7 +25,6 @@ echo 'deb [trusted=yes] file:/srv/mirror ./' >/etc/apt/sources.list
 echo 'Dir::Etc::SourceParts "/dev/null"; Dir::State::Lists "/srv/lists";' >/etc/apt/apt.conf.d/zz-mirror`
 
 func TestServersGuideWorks(t *testing.T) {
-	tier.BeforeRelease(t)
 	t.Parallel()
 	r := newGuideReader(t)
 	servers := map[string]*lab.Host{}
@@ -68,7 +66,6 @@ func TestServersGuideWorks(t *testing.T) {
 }
 
 func TestDevicesGuideWorks(t *testing.T) {
-	tier.BeforeRelease(t)
 	t.Parallel()
 	r := newGuideReader(t)
 	image := r.host(lab.HostSpec{Name: "image"})

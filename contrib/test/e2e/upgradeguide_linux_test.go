@@ -9,14 +9,12 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 )
 
 // TestUpgradeGuideWorksOnFleetInUse builds a fleet with the latest release, and follows docs/guides/upgrading.md. The plane
 // has moved, the agent of "archive" is disabled, and shells are open on "box" over SSH and on "desk" through the depot.
 func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
-	tier.BeforeRelease(t)
 	t.Parallel()
 	lab.Need(t)
 	oldBin := released.Latest.Need(t).Bin
@@ -32,7 +30,7 @@ func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
 	old.install(h, "dana", "box")
 	old.joinByScript(h, "erin", "desk")
 	old.openIdleShell("box")
-	old.openIdleShell("desk")
+	old.openIdleShell("desk", "--or-depot")
 
 	guide := readMatching(t, "../../../docs/guides/upgrading.md")
 	fromGuide := func(line string, more ...string) []string {
@@ -77,8 +75,10 @@ func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
 
 const shellIsRunning = "kill -0 $(cat ~/shell.pid)"
 
-func (w *world) openIdleShell(machine string) {
-	w.must("fleet", "exec", machine, "--detach", "-t", "--", "sh", "-c", "echo $$ >~/shell.pid; exec sh")
+func (w *world) openIdleShell(machine string, flags ...string) {
+	w.t.Helper()
+	shell := []string{"--detach", "-t", "--", "sh", "-c", "echo $$ >~/shell.pid; exec sh"}
+	w.must("fleet", slices.Concat([]string{"exec", machine}, flags, shell)...)
 }
 
 // setUpAndMove sets up a server on port 8443, moves its plane to port 443, and closes the first port. It returns the

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // customer is a company that has only fleet's packages and a vendor's files. The host `office` has the people:
@@ -119,7 +118,6 @@ has $m 'agent: +%s'; has $m 'probe-acme %s, service-acme'; fleet probe $m; has $
 
 // TestPluginGuideWorks types the commands of docs/guides/plugins.md.
 func TestPluginGuideWorks(t *testing.T) { // R3, R4, R40
-	tier.BeforeRelease(t)
 	t.Parallel()
 	c := newCustomer(t)
 	c.getsPlugins()

@@ -4,7 +4,7 @@
 // # Use
 //
 // CI builds the oldest and the latest release in `~/.cache/fleet-tests`, and runs them alongside the current
-// programs. It also checks compatibility with fixtures that each release wrote.
+// programs. It also updates the oldest agent that takes orders, and opens the fixtures that each release wrote.
 //
 // Tests that mix versions of `fleet`, `planed` or `depotd` use `released.Latest`. Older releases supply stored data,
 // session hosts and agents, which `TestNoUpgradeNeedsSiteVisit` updates.
@@ -132,15 +132,21 @@ func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
 // Need returns the programs of the release, and builds them if this computer has not done so yet. It skips the test
 // outside the integration suite, and if the history of this clone does not contain the release.
 //
-// CI builds the oldest and the latest release. Only make test-releases builds the others, so that a new release adds no
-// time to CI. Other runs open only the fixtures that those releases wrote, which do not include PostgreSQL.
+// It leaves all but the oldest and the latest release to make test-releases, so that a new release adds no time to CI.
+// Other runs open only the fixtures that those releases wrote, which do not include PostgreSQL.
 func (r Release) Need(t testing.TB) Programs {
 	t.Helper()
 	tier.Slow(t)
 	if r != First && r != Latest {
 		tier.BeforeRelease(t)
 	}
+	return r.NeedInCI(t)
+}
 
+// NeedInCI is like Need, but never leaves the test to make test-releases. Each further release costs CI a build.
+func (r Release) NeedInCI(t testing.TB) Programs {
+	t.Helper()
+	tier.Slow(t)
 	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", r.Commit).Run(); err != nil {
 		t.Skipf("this clone does not have the released commit %s (run: git fetch --unshallow)", r.Name())
 	}
