@@ -12,9 +12,11 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// uninstaller is one uninstall of a linked machine in progress.
+// uninstaller is one uninstall over SSH in progress. Uninstall and UninstallHost differ in how they find the installation
+// and decide about the machine record. removeAll does the rest for both.
 type uninstaller struct {
 	*linkedMachine
+	onlyScope         string // the only scope to search, or ""
 	orphanServiceHost string // the SSH destination if only the service is left there; otherwise ""
 	teamKeys          *teamKeysRemover
 }
@@ -30,7 +32,7 @@ func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.InstallResul
 		err = op.deleteOnlyRecord(ctx, err)
 	case err == nil:
 		defer disconnect()
-		err = op.removeAll(ctx)
+		err = op.checkAndRemove(ctx)
 	}
 	if err != nil {
 		return op.runner.Result, err
@@ -39,18 +41,32 @@ func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.InstallResul
 	return op.runner.Result, e.Links.Forget(ctx, l.MachineID)
 }
 
-// openInstallation is the openFunc of an uninstall.
+// openInstallation is the openFunc of an uninstall. If the data directory is gone, it returns the service that is left.
 func (op *uninstaller) openInstallation(ctx context.Context, host *installationFinder) (*steps.Installation, error) {
-	inst, orphan, err := openToRemove(ctx, host, "")
-	if orphan {
+	inst, err := host.findExisting(ctx, op.onlyScope)
+	op.teamKeys = op.env.newTeamKeysRemover(host)
+	if steps.HasCode(err, codeNotInstalled) {
+		service, orphanErr := host.findOrphanService(ctx, op.onlyScope)
+		if service == nil {
+			return nil, cmp.Or(orphanErr, err)
+		}
 		op.orphanServiceHost = host.conn.currentConn().Config.String()
+		return service, orphanErr
 	}
-	op.teamKeys = op.env.newTeamKeysRemover(host, inst)
-	return inst, err
+	if err != nil {
+		return nil, err
+	}
+
+	if err := inst.LockForRemoval(ctx); err != nil {
+		return nil, err
+	}
+
+	inst.ResolveRuntimeDir()
+	return inst, inst.ClaimForHost(ctx)
 }
 
-// removeAll uninstalls a machine whose installation was found on the host.
-func (op *uninstaller) removeAll(ctx context.Context) error {
+// checkAndRemove uninstalls a linked machine whose installation was found on the host.
+func (op *uninstaller) checkAndRemove(ctx context.Context) error {
 	if err := op.checkMayDelete(ctx, nil); err != nil {
 		return err
 	}
@@ -63,6 +79,12 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		}
 	}
 
+	return op.removeAll(ctx, op.deleteMachineRecord)
+}
+
+// removeAll removes the service, the team's keys and the files. deleteRecord is the step "delete".
+func (op *uninstaller) removeAll(ctx context.Context, deleteRecord func(context.Context) (bool, string, error)) error {
+	op.teamKeys.ownDir = op.inst.Dirs.Data
 	isHomeShared, err := op.teamKeys.check(ctx)
 	if err != nil {
 		return err
@@ -75,7 +97,7 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return err
 	}
 
-	if err := op.runner.RunStep(ctx, "delete", op.deleteMachineRecord); err != nil {
+	if err := op.runner.RunStep(ctx, "delete", deleteRecord); err != nil {
 		if ctx.Err() != nil {
 			err = steps.AddHint(err, "to continue, run the same command again")
 		}
@@ -153,26 +175,4 @@ func (op *uninstaller) checkMayDelete(ctx context.Context, missing error) error 
 	}
 
 	return err
-}
-
-// openToRemove finds and locks what there is to remove. If the data directory is gone but its service is left,
-// `orphan` is true. A non-empty onlyScope restricts the search.
-func openToRemove(ctx context.Context, host *installationFinder, onlyScope string) (inst *steps.Installation, orphan bool, err error) {
-	inst, err = host.findExisting(ctx, onlyScope)
-	if steps.HasCode(err, codeNotInstalled) {
-		service, orphanErr := host.findOrphanService(ctx, onlyScope)
-		if service != nil || orphanErr != nil {
-			return service, service != nil, orphanErr
-		}
-	}
-	if err != nil {
-		return nil, false, err
-	}
-
-	if err := inst.LockForRemoval(ctx); err != nil {
-		return nil, false, err
-	}
-
-	inst.ResolveRuntimeDir()
-	return inst, false, inst.ClaimForHost(ctx)
 }

@@ -10,18 +10,12 @@ import (
 	"fleet.example/fleet/core/ssh/sshlink"
 )
 
-// hostUninstaller is one uninstall at an SSH destination in progress.
+// hostUninstaller is an uninstall at an SSH destination. Its link is not stored, and gets the machine ID from the host's files.
 type hostUninstaller struct {
-	env               *Env
-	conn              *ownedSSH
-	ignoreMissing     bool
-	requiredMachineID string
-	onlyScope         string // the only scope to search, or ""
+	uninstaller
+	opts Options
+	conn *ownedSSH
 
-	// Set by "find".
-	teamKeys         *teamKeysRemover
-	inst             *steps.Installation
-	admission        steps.Admission
 	keepRecordReason string // why the machine record is not deleted, or ""
 	// deleteRecordErr is set if the plane has refused to delete the record. The uninstall continues, and fails at its end.
 	deleteRecordErr error
@@ -31,53 +25,41 @@ type hostUninstaller struct {
 // so Env.Plane and Env.Links can be nil. It uses only the options Host, SSHFlags, Sudo, HostKeyConfirmation, Scope,
 // UninstallOnlyID and IgnoreMissingAgent.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult, error) {
-	p := e.NewStepRunner(o.Host)
-	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSHFlags), onlyScope: o.Scope,
-		ignoreMissing: o.IgnoreMissingAgent, requiredMachineID: o.UninstallOnlyID}
+	link := sshlink.Link{Host: o.Host, SSHArgs: o.SSHFlags.Args()}
+	if o.Sudo {
+		link = link.WithSudo()
+	}
+
+	op := &hostUninstaller{linkedMachine: e.newLinkedMachine(link), onlyScope: o.Scope, opts: o, conn: e.newOwnedSSH(o.Host, o.SSHFlags)}
 	op.conn.sudo = o.Sudo
 	defer op.close()
 
-	contact := firstContact{op.conn, o.HostKeyConfirmation, p.Result}
-	err := p.RunSteps(ctx, []steps.NamedStep{
+	err := op.run(ctx)
+	return op.runner.Result, cmp.Or(err, op.deleteRecordErr)
+}
+
+func (op *hostUninstaller) run(ctx context.Context) error {
+	contact := firstContact{op.conn, op.opts.HostKeyConfirmation, op.runner.Result}
+	err := op.runner.RunSteps(ctx, []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
 		{Name: "host-key", Do: contact.confirmHostKey},
-		{Name: "find", Do: op.findInstallation},
+		{Name: "find", Do: op.findAgent},
 	})
-	if err == nil {
-		_, err = op.teamKeys.check(ctx)
-	}
 	if err != nil {
-		return p.Result, err
+		return err
 	}
 
-	handleKeys := func() error {
-		again := sshlink.Link{MachineID: op.admission.MachineID, Host: o.Host, SSHArgs: o.SSHFlags.Args()}
-		if o.Sudo {
-			again = again.WithSudo()
+	if op.inst == nil { // only the team's keys can be left
+		if _, err := op.teamKeys.check(ctx); err != nil {
+			return err
 		}
-		return op.teamKeys.run(ctx, p, again.UninstallCommand())
+		return op.teamKeys.run(ctx, op.runner, op.link.UninstallCommand())
 	}
 
-	if op.inst == nil {
-		return p.Result, handleKeys()
+	if err := op.runner.RunStep(ctx, "work", op.checkNoWork); err != nil {
+		return err
 	}
-
-	err = p.RunSteps(ctx, []steps.NamedStep{
-		{Name: "work", Do: op.checkNoWork},
-		{Name: "service", Do: op.removeService},
-		{Name: "delete", Do: op.deleteRecordAndLink},
-	})
-	if err == nil && !e.AcceptLostWork {
-		err = op.inst.KeepRemovedWorkspaceWork(ctx, p)
-	}
-	if err == nil {
-		err = p.RunStep(ctx, "files", op.removeFiles)
-	}
-	if err == nil {
-		err = handleKeys()
-	}
-
-	return p.Result, cmp.Or(err, op.deleteRecordErr)
+	return op.removeAll(ctx, op.deleteRecordAndLink)
 }
 
 func (op *hostUninstaller) close() {
@@ -87,29 +69,30 @@ func (op *hostUninstaller) close() {
 	op.conn.close()
 }
 
-func (op *hostUninstaller) findInstallation(ctx context.Context) (bool, string, error) {
+func (op *hostUninstaller) findAgent(ctx context.Context) (bool, string, error) {
 	host, err := op.env.newInstallationFinder(ctx, op.conn, sshlink.Link{})
 	if err != nil {
 		return false, "", err
 	}
 
-	op.inst, _, err = openToRemove(ctx, host, op.onlyScope)
-	op.teamKeys = op.env.newTeamKeysRemover(host, op.inst)
-	if op.ignoreMissing && steps.HasCode(err, codeNotInstalled) {
+	op.inst, err = op.openInstallation(ctx, host)
+	if op.opts.IgnoreMissingAgent && steps.HasCode(err, codeNotInstalled) {
 		return true, "no agent is installed", nil
 	}
 	if err != nil {
 		return false, "", err
 	}
 
-	if op.admission, err = op.inst.ReadAdmission(ctx); err != nil {
+	admission, err := op.inst.ReadAdmission(ctx)
+	if err != nil {
 		return false, "", err
 	}
-	if other := op.admission.MachineID; op.requiredMachineID != "" && other != "" && other != op.requiredMachineID {
-		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed because the agent on the host is now %s, not %s", other, op.requiredMachineID)
+	if found, want := admission.MachineID, op.opts.UninstallOnlyID; want != "" && found != "" && found != want {
+		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed because the agent on the host is now %s, not %s", found, want)
 	}
 
-	op.keepRecordReason = op.whyRecordStays(ctx, op.admission)
+	op.link.MachineID = admission.MachineID
+	op.keepRecordReason = op.whyRecordStays(ctx, admission)
 	return false, op.inst.Dirs.Data, nil
 }
 
@@ -117,15 +100,11 @@ func (op *hostUninstaller) checkNoWork(ctx context.Context) (bool, string, error
 	if op.env.AcceptLostWork {
 		return true, "", nil
 	}
-	err := op.inst.RequireNoWork(ctx, op.admission.MachineID, "")
+	err := op.inst.RequireNoWork(ctx, op.link.MachineID, "")
 	if steps.HasCode(err, "work_left") {
 		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; to uninstall anyway, use --accept-lost-work", op.inst.Dirs.Data)
 	}
 	return false, "", err
-}
-
-func (op *hostUninstaller) removeService(ctx context.Context) (bool, string, error) {
-	return op.inst.UnregisterOrSelfUninstall(ctx, op.env.AcceptLostWork)
 }
 
 func (op *hostUninstaller) deleteRecordAndLink(ctx context.Context) (bool, string, error) {
@@ -133,25 +112,16 @@ func (op *hostUninstaller) deleteRecordAndLink(ctx context.Context) (bool, strin
 		return true, "no record was deleted: " + op.keepRecordReason, nil
 	}
 
-	machine := op.admission.MachineID
-	_, err := op.env.Plane.Delete(ctx, machine)
-	if err != nil && !steps.IsMachineUnknown(err) {
+	machine := op.link.MachineID
+	skipped, detail, err := op.deleteMachineRecord(ctx)
+	if err != nil {
 		f := fault.Of(err)
 		op.deleteRecordErr = fault.New(f.ExitStatus, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).
 			WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " from the plane: " + err.Error(), ctx.Err()
 	}
 
-	linkErr := op.env.Links.Forget(ctx, machine)
-	if err != nil {
-		return true, "already deleted", linkErr
-	}
-
-	return false, machine, linkErr
-}
-
-func (op *hostUninstaller) removeFiles(ctx context.Context) (bool, string, error) {
-	return op.inst.RemoveFiles(ctx)
+	return skipped, detail, op.env.Links.Forget(ctx, machine)
 }
 
 // whyRecordStays returns the reason to keep the machine record, or "" if the record should be deleted.

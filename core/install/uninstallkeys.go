@@ -51,14 +51,11 @@ type teamKeysRemover struct {
 	ownDir   string   // the data directory that is being removed, or ""
 }
 
-func (e *Env) newTeamKeysRemover(finder *installationFinder, inst *steps.Installation) *teamKeysRemover {
+func (e *Env) newTeamKeysRemover(finder *installationFinder) *teamKeysRemover {
 	dirs := finder.locations.DirsByScope
 	r := &teamKeysRemover{choice: e.TeamKeys, host: hostshell.NewPluginHost(finder.conn, finder.facts),
 		file:     path.Join(finder.facts.Home, ".ssh/authorized_keys"),
 		dataDirs: []string{dirs[agentpath.ScopeSystem].Data, dirs[agentpath.ScopeUser].Data}}
-	if inst != nil {
-		r.ownDir = inst.Dirs.Data
-	}
 	if e.Links != nil {
 		r.ownKeys = e.Links.OwnKeyFingerprints()
 	}
