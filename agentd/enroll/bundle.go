@@ -278,10 +278,16 @@ func (b *Bundle) setCurrentUnlessIntact(data string, signers artifact.Signers) e
 	return durable.SyncDir(data)
 }
 
-// EnsureInstallationID reads the installation ID, or creates it if it is missing. The file is created atomically and is
-// never overwritten.
+// EnsureInstallationID reads the installation ID, or creates it if it is missing. The file is created atomically, and
+// an ID is never overwritten. The caller holds the install lock.
 func EnsureInstallationID(data string) (secret.Text, error) {
 	path := filepath.Join(data, agentpath.InstallationFile)
+	if st, err := os.Lstat(path); err == nil && st.Size() == 0 { // as after a power cut
+		if err := os.Remove(path); err != nil {
+			return secret.Text{}, fmt.Errorf("cannot replace the empty installation ID: %w", err)
+		}
+	}
+
 	b, err := durable.ReadPrivate(path, 4096)
 	if errors.Is(err, fs.ErrNotExist) {
 		var id [16]byte

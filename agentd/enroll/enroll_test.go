@@ -330,3 +330,13 @@ func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 		t.Fatalf(`Installation: got %v, want code "installation_torn"`, err)
 	}
 }
+
+func TestEmptyInstallationFileGetsID(t *testing.T) { // R6
+	data := t.TempDir()
+	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if id, err := EnsureInstallationID(data); err != nil || len(id.Reveal()) != 32 {
+		t.Fatalf("EnsureInstallationID: got %d characters and %v, want a new ID", len(id.Reveal()), err)
+	}
+}
