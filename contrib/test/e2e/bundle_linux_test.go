@@ -180,7 +180,10 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 
 	// A system service can be uninstalled at the console. If a workspace exists, this needs --accept-lost-work.
 	root := console{w, h, "root", "/var/lib/fleet-agent/root"}
-	root.joins("system", "")
+	root.types("echo DefaultLimitNOFILE=1024:2048 >>/etc/systemd/system.conf; systemctl daemon-reload", 0, "")
+	root.joins("system", "") // it gets the hard limits of the login, as it would over SSH
+	root.types(`grep "open files" /proc/$(systemctl show -P MainPID fleet-agent@root)/limits | { read -r _ _ _ _ hard _
+echo "$hard"; [ "$hard" -gt 2048 ] && [ "$hard" = "$(ulimit -Hn)" ]; }`, 0, "")
 	root.types("d="+root.data+"/workspaces/.records; mkdir -p $d && echo {} >$d/task.json && $agentd uninstall", 9, "1 workspace is on the machine")
 	root.types("$agentd uninstall --accept-lost-work", 0, "fleet delete "+w.show("system").ID)
 	w.nothing(h, "root", "ls -d /var/lib/fleet-agent /etc/systemd/system/fleet* 2>/dev/null; ps -e -o comm= | grep agentd")

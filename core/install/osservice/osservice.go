@@ -213,6 +213,12 @@ func registerAndStart(ctx context.Context, s *Service, version string, before *w
 		return doc, err
 	}
 
+	if r.PreviousStatus.State != sdk.StateRunning { // limits are not worth a restart
+		if err := s.addLimitsIfMissing(ctx, &r.Record); err != nil {
+			doc.Caveats = append(doc.Caveats, "warning: sessions may get lower resource limits than a login: "+err.Error())
+		}
+	}
+
 	if doc.LeftStopped, err = stopLatchExists(s.Spec.Latch); err != nil || doc.LeftStopped {
 		return doc, err
 	}
