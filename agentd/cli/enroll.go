@@ -221,6 +221,8 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		if err := e.updateIfOlder(ctx, bundle); err != nil {
 			return err
 		}
+	} else {
+		e.warnOfLowSpace()
 	}
 
 	// Finish every local step that can fail, and only then ask a person for approval.

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/diskspace"
 )
 
 // resolveAndCreateDirs finds the directories of the installation.
@@ -53,6 +54,23 @@ func (e *enrollment) resolveAndCreateDirs() error {
 	}
 
 	return makeDataDir(e.dirs.Data)
+}
+
+// warnOfLowSpace runs the free-space check of an install over SSH. It does not refuse, because the files may still fit, and a
+// machine that joins at its first boot has no user who could free space.
+func (e *enrollment) warnOfLowSpace() {
+	freeKiB, freeInodes := int64(-1), int64(-1)
+	disk, _ := diskspace.Of(e.dirs.Data)
+	if disk.TotalBytes > 0 {
+		freeKiB = disk.FreeBytes >> 10
+	}
+	if disk.TotalInodes > 0 {
+		freeInodes = disk.FreeInodes
+	}
+
+	if err := artifact.CheckSpace(e.dirs.Data, freeKiB, freeInodes); err != nil {
+		e.Notef("warning: %v, so joining or a later update may fail", err)
+	}
 }
 
 // refuseOtherScope returns an error if the account has no agent in the chosen scope (user or system) but has one in the

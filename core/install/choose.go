@@ -31,7 +31,7 @@ func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVer
 	}
 
 	op.targetVersionID = op.artifact.ID
-	full := checkDiskSpace(inst.Facts)
+	full := artifact.CheckSpace(inst.Facts.ExistingBaseDir, inst.Facts.FreeKiB, inst.Facts.FreeInodes)
 	if full == nil {
 		return nil
 	}

@@ -15,13 +15,6 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// The free space and inodes that an install needs. They cover the archive, two unpacked copies and a safety
-// margin.
-const (
-	minFreeKiB    = 96 << 10
-	minFreeInodes = 100
-)
-
 // checkPlatform returns an error if the host does not meet the requirements for an install.
 func checkPlatform(f *hostshell.Facts, scope string) error {
 	if err := f.CheckSupported(); err != nil {
@@ -68,19 +61,6 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 			"programs cannot run in %s (noexec)", what)
 	}
 
-	return nil
-}
-
-// checkDiskSpace returns an error if an artifact does not fit on the host.
-func checkDiskSpace(f *hostshell.Facts) error {
-	switch {
-	case f.FreeKiB >= 0 && f.FreeKiB < minFreeKiB:
-		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.ExistingBaseDir, f.FreeKiB>>10, minFreeKiB>>10).
-			WithHint("free some space there")
-	case f.FreeInodes >= 0 && f.FreeInodes < minFreeInodes:
-		return fault.New(fault.Refused, "no_inodes", "%s has space for %d more files, but an install needs %d", f.ExistingBaseDir, f.FreeInodes, minFreeInodes).
-			WithHint("remove some files there")
-	}
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
@@ -338,7 +339,7 @@ func (t *hostTester) testArtifact(ctx context.Context, h *hostshell.PluginHost, 
 	}
 
 	detail := fmt.Sprintf("%s, %.1f MiB, signed by %s", a.Manifest.Version, float64(a.Manifest.Archive.Size)/(1<<20), a.SignedBy)
-	full := checkDiskSpace(facts)
+	full := artifact.CheckSpace(facts.ExistingBaseDir, facts.FreeKiB, facts.FreeInodes)
 	if h.Phase == sdk.PhaseUnconfirmed {
 		if full != nil {
 			t.addFailedStep("artifact", begin, full)

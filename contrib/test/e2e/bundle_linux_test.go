@@ -191,10 +191,19 @@ echo "$hard"; [ "$hard" -gt 2048 ] && [ "$hard" = "$(ulimit -Hn)" ]; }`, 0, "")
 	// A data directory that a person chose with --data can contain other files, so the uninstall keeps the directory.
 	own := console{w, h, "dana", "/home/dana/own"}
 	own.types("mkdir -m 700 own && echo kept >own/notes", 0, "")
+	// A join warns of a nearly full disk, but fails only if the agent does not fit.
+	leaveFree := func(mib int) {
+		w.sh(h, "root", fmt.Sprintf("mount -o remount,size=$(($(df -k --output=used /home/dana | tail -n 1) + %d))k /home/dana", mib<<10))
+	}
+	leaveFree(10)
+	own.types("sh fleet-join.sh --data own", 1, "an install needs 96 MiB")
+	leaveFree(90)
 	own.joins("own", "--data own --service-manager plain")
+	own.types("cat enroll.err", 0, "a later update may fail")
+	leaveFree(500)
 	own.orders("own", `"$FLEET_AGENTD" update next.sh`, 0)
 	// A full disk prevents an update, but an uninstall still works.
-	w.sh(h, "root", "mount -o remount,size=$(($(df -k --output=used /home/dana | tail -n 1) + 1024))k /home/dana")
+	leaveFree(1)
 	own.types("cat /dev/zero >filler; $agentd update fleet-join.sh", 1, "the disk is full")
 	own.types("cat /dev/zero >>filler; $agentd uninstall && cat own/notes", 0, "kept")
 	w.nothing(h, "dana", "ps -u dana -o comm= | grep agentd")
