@@ -15,7 +15,6 @@ import (
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/hostshell"
 )
 
@@ -23,12 +22,12 @@ import (
 //
 //   - Losing the connection frees the install lock. The upload continues only if the lock file is unchanged,
 //     because then no other installer has changed the installation.
-//   - A distant host gets several parts of the file at once, so the file's length proves nothing. The upload keeps
-//     each block that has the right hash, and fills the gaps. The "verify" step checks the result as always (R3).
+//   - SFTP sends many writes at once, so the file's length proves nothing. The upload keeps each block that has the
+//     right hash, and fills the gaps. The "verify" step checks the result as always (R3).
 //   - The old connection may still be open on the server. Late writes on it are harmless, because they go to
 //     a file that has been replaced.
 const (
-	resumeBlock   = ssh.UploadBlockSize
+	resumeBlock   = 256 << 10
 	maxStalls     = 3                // give up after this many connections in a row make no progress
 	redialTimeout = 30 * time.Second // how long reconnect keeps trying
 	aliveTimeout  = 5 * time.Second

@@ -32,8 +32,7 @@ func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
 	w.hasMachines(0)
 	w.installLockIsFree(h, "dana")
 
-	// A near host gets the archive in one part. A distant host gets eight parts at once, and each of them
-	// can end in an incomplete block of 256 KiB.
+	// A distant host has up to 2 MiB in flight, which the cut can lose.
 	const cutAfter, sentAgain = 6 << 20, 3 << 20
 	for _, delay := range []time.Duration{0, 25 * time.Millisecond} {
 		proxy.SetProfile(wan.Profile{Delay: delay})

@@ -34,8 +34,7 @@ func (o side) away(t testing.TB, s *loopback.Server, rtt time.Duration) side {
 	return o
 }
 
-// With a long round trip, an upload uses several channels, or as many as the server
-// allows. The file must arrive unchanged.
+// With a long round trip, an upload has more writes in flight. The file must arrive unchanged.
 func TestUploadOverLongRoundTrip(t *testing.T) {
 	content := make([]byte, 9<<20+12345)
 	rand.Read(content)
