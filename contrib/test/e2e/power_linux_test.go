@@ -199,7 +199,7 @@ now=$(date -u +%FT%TZ)
 } >large
 cat large >orders; rm large; sync -f .`
 
-// afterOrdersInLargeJournal cuts the power after orders that only the journal's slots record. The previous release must
+// afterOrdersInLargeJournal cuts the power after orders that only the journal's slots record. Earlier releases must
 // then find them too (R38).
 func (p outages) afterOrdersInLargeJournal() {
 	p.must("fleet", "stop", "box")
@@ -216,11 +216,15 @@ func (p outages) afterOrdersInLargeJournal() {
 	journalHas(p, `base_sum.*/slotted`)
 	p.must("fleet", "order", "submit", "box", "--wait", "--", "true")
 
-	p.t.Run("previous release", func(t *testing.T) {
+	released.Each(p.t, []released.Release{released.Latest, released.Fifteenth}, func(t *testing.T, release released.Release) {
 		p := outages{p.as(t), p.h}
-		p.with(p.otherArtifact("9.0.1", released.Latest.Need(t).Agentd()), func() { p.must("fleet", "update", "box") })
+		p.with(p.otherArtifact("9.0.1-"+release.Name(), release.Need(t).Agentd()), func() { p.must("fleet", "update", "box") })
 		p.must("fleet", "order", "submit", "box", "--wait", "--", "true")
-		journalHas(p, `/slotted.*,.sum.:`) // it has rewritten the journal, with the same key
+		if release == released.Fifteenth {
+			journalHas(p, `/slotted.*,.sum.:`) // it knows no slots, and has rewritten the journal with the same key
+		} else {
+			journalHas(p, `/slotted.*slot_sum`) // it has kept the order, and still fills slots
+		}
 		p.must("fleet", "rollback", "box")
 		p.runs("box", "9.0.0")
 	})
