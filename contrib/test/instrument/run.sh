@@ -18,6 +18,8 @@ case $1 in
 race)
   # Instrumented compression and key exchange are so slow that programs miss their deadlines.
   export FLEET_INSTRUMENT="-race -gcflags=compress/flate=-race=false -gcflags=github.com/klauspost/...=-race=false -gcflags=crypto/internal/...=-race=false"
+  # Those packages would otherwise allocate memory without telling the detector, which then reports races with its previous user.
+  export GOEXPERIMENT=nosizespecializedmalloc
   export GORACE=atexit_sleep_ms=0
   suites TAGS=urfave_cli_no_docs,instrumented,netgo,osusergo
   for report in "$reports"/race.*; do

@@ -67,7 +67,8 @@ func (r Release) build(ctx context.Context, root string) (string, error) {
 
 func (r Release) runScript(ctx context.Context, script, root, built string, args ...string) error {
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-euc", script, "sh"}, args...)...)
-	cmd.Env = append(os.Environ(), "FLEET_SIGN_KEY=", "MAKEFLAGS=", "FLEET_INSTRUMENT=") // later runs with other settings reuse the result
+	// Later runs with other settings reuse the result.
+	cmd.Env = append(os.Environ(), "FLEET_SIGN_KEY=", "MAKEFLAGS=", "FLEET_INSTRUMENT=", "GOEXPERIMENT=")
 	cmd.Env = append(cmd.Env, "root="+root, "built="+built, "commit="+r.Commit, "version="+r.Version, "arch="+runtime.GOARCH)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("cannot build the programs of release %s: %w: %s", r.Name(), err, out)
