@@ -28,6 +28,9 @@ const (
 	// minQueueDelay is the least wait in a queue that shows a full link.
 	minQueueDelay = 10 * time.Millisecond
 
+	// minGain is the factor by which further connections must raise the throughput of a slow link.
+	minGain = 1.4
+
 	// These lengths are in periods (see widthTrial).
 	fullPeriods   = 2 // on a slow link with a queue, before the transfer narrows
 	settlePeriods = 2 // on a slow link without one, before the comparison
@@ -101,19 +104,16 @@ func (c *Client) usesPlanePort() bool {
 //
 // A fast link keeps its width. A slow link whose round trip grows is full, and gets one connection. Without such a queue, a slow
 // link either loses packets at random, where further connections harm nobody, or it is full behind a policer. The trial then
-// compares four connections with eight: only a link with room rewards the others with nearly their share.
+// compares four connections with eight: only a link with room carries the slow start of the new ones on top.
 type widthTrial struct {
 	width  int
 	isFast bool // in the last period
 
 	periodStart  linkSample
 	shortestTrip time.Duration
-	sawRoom      bool // in this period
-	slow, full   int  // the number of such periods in a row
-
-	baseRate  float64 // at the lower width, in bytes per second
-	baseWidth int
-	gain      float64 // the sum over all later periods: 1 if the rate has grown like the width, and 0 if not at all
+	sawRoom      bool    // in this period
+	slow, full   int     // the number of such periods in a row
+	baseRate     float64 // with four connections, in bytes per second; 0 once more have exceeded it
 }
 
 // observe takes a sample, and the number of connections that are at work.
@@ -144,24 +144,25 @@ func (t *widthTrial) endPeriod(rate float64, running int) {
 		t.full = 0
 	}
 
-	compared := t.slow - settlePeriods - meanPeriods - 1 // the new connections get one period to start
+	const widened = settlePeriods + meanPeriods
 	switch {
 	case t.isFast || running < 2:
 		t.slow, t.full = 0, 0
 	case t.full >= fullPeriods:
 		t.width = 1
-	case t.slow == settlePeriods:
-		t.width, t.baseRate, t.gain = min(t.width, maxParallelPieces), 0, 0
-	case t.slow > settlePeriods && compared < 0:
+	case t.slow <= settlePeriods:
+		t.baseRate = 0
+		if t.slow == settlePeriods {
+			t.width = min(t.width, maxParallelPieces)
+		}
+	case t.slow <= widened:
 		t.baseRate += rate / meanPeriods
-		t.baseWidth = running
-		if compared == -1 {
+		if t.slow == widened {
 			t.width = MaxWidth
 		}
-	case compared > 0 && running > t.baseWidth:
-		t.gain += (rate/t.baseRate - 1) / (float64(running)/float64(t.baseWidth) - 1)
-		if compared >= meanPeriods && t.gain < 0.4*float64(compared) {
-			t.width = 1
-		}
+	case rate > minGain*t.baseRate:
+		t.baseRate = 0
+	case t.slow == widened+meanPeriods && t.baseRate > 0 && running > maxParallelPieces:
+		t.width = 1
 	}
 }

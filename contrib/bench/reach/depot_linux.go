@@ -226,7 +226,7 @@ func (f farBox) fetchFromMachine(_ context.Context, id string) (time.Duration, e
 
 func (f farBox) workstationSaves(_ context.Context, id string) (time.Duration, error) {
 	took, err := timed(f.behindLink("", "fleet --no-mux order output fetch-"+id+" --to got").do)
-	return took, errors.Join(err, f.script("diff -rq data got/box/data; fleet order free fetch-"+id+" --yes"))
+	return took, errors.Join(err, f.script("diff -rq data got/box/data; fleet order free fetch-"+id))
 }
 
 func (f farBox) workstationSubmits(_ context.Context, id string) (time.Duration, error) {
