@@ -7,4 +7,6 @@ import (
 	"time"
 )
 
+func limitUnsentBytes(net.Conn) {}
+
 func roundTrips(net.Conn) (shortest, recent time.Duration) { return 0, 0 }
