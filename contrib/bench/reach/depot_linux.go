@@ -11,11 +11,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/protocol/wire"
@@ -98,14 +99,20 @@ func treeData(f farBox) error {
 
 func (r depotRow) measure(ctx context.Context, f farBox) error {
 	far := lab.Distance{RoundTrip: roundTrip, BytesPerSecond: r.mbit * 1e6 / 8, Loss: r.loss}
-	err := errors.Join(f.script("rm -rf data"), r.makeData(f), f.script("tar -cf data.tar data"), f.reconnectAt(far))
+	err := errors.Join(f.script("rm -rf data curled received"), r.makeData(f), f.script("tar -cf data.tar data"), f.reconnectAt(far))
 	if err != nil {
 		return err
 	}
 
-	curl, err := r.measureCurl(f)
-	if err != nil {
+	var curl map[bool]time.Duration
+	var curling errgroup.Group
+	defer curling.Wait()
+	curling.Go(func() (err error) {
+		curl, err = r.measureCurl(f)
 		return err
+	})
+	if r.loss == 0 { // with loss, curl takes minutes, and uses too little of the link to disturb fleet
+		curling.Wait()
 	}
 
 	times := make([][]time.Duration, len(r.legs))
@@ -129,6 +136,10 @@ func (r depotRow) measure(ctx context.Context, f farBox) error {
 		if r.loss > 0 { // one round already takes a minute
 			break
 		}
+	}
+
+	if err := curling.Wait(); err != nil {
+		return err
 	}
 
 	fmt.Printf("%s; curl downloads in %.1f s, and uploads in %.1f s\n", r.title, curl[false].Seconds(), curl[true].Seconds())
@@ -155,39 +166,25 @@ func (r depotRow) measureCurl(f farBox) (map[bool]time.Duration, error) {
 	defer server.Close()
 
 	curl := "curl -fsSk -H Expect: " + server.URL + "/data"
-	scripts := map[bool]string{false: curl + " -o got", true: curl + " -T data.tar"}
+	scripts := map[bool]string{false: curl + " -o curled", true: curl + " -T data.tar"}
 	if r.name == "tree" {
-		scripts = map[bool]string{false: "mkdir got; " + curl + " | tar -xC got", true: "tar -c data | " + curl + " -T -"}
+		scripts = map[bool]string{false: "mkdir curled; " + curl + " | tar -xC curled", true: "tar -c data | " + curl + " -T -"}
 	}
 
-	times := map[bool]time.Duration{}
-	for isUpload, script := range scripts {
-		if err = f.script("rm -rf got received"); err == nil && r.loss > 0 {
-			times[isUpload], err = f.extrapolateCurl(script)
-		} else if err == nil {
-			times[isUpload], err = timed(f.behindLink("", script).do)
-		}
-		if err != nil {
-			return nil, err
-		}
+	var down, up time.Duration
+	var transfers errgroup.Group
+	if r.loss == 0 {
+		transfers.SetLimit(1)
 	}
-	return times, nil
-}
-
-// extrapolateCurl estimates a transfer of minutes from its first 30 seconds, counting what has arrived.
-func (f farBox) extrapolateCurl(script string) (time.Duration, error) {
-	const sample, timedOut = 30 * time.Second, 28
-	size := `; wc -c <data.tar; cat got received 2>/dev/null | wc -c`
-	script = fmt.Sprintf("cd %s; %s -m %.0f 2>/dev/null || [ $? = %d ]%s", f.dir, script, sample.Seconds(), timedOut, size)
-	argv := f.link.Command("sh", "-ec", script)
-	began := time.Now()
-	out, err := exec.Command(argv[0], argv[1:]...).Output()
-
-	var total, arrived float64
-	if err == nil {
-		_, err = fmt.Sscan(string(out), &total, &arrived)
+	for isUpload, took := range map[bool]*time.Duration{false: &down, true: &up} {
+		transfers.Go(func() (err error) {
+			*took, err = timed(f.behindLink("", scripts[isUpload]).do)
+			return err
+		})
 	}
-	return time.Duration(float64(time.Since(began)) * total / max(arrived, 1)), err
+
+	err = transfers.Wait()
+	return map[bool]time.Duration{false: down, true: up}, err
 }
 
 func timed(do func() error) (time.Duration, error) {
