@@ -75,7 +75,7 @@
 //
 // The package must know neither how the plane is reached nor how sessions are created.
 //
-// # Rebooting beside an inhibitor
+// # Shutdown inhibitors
 //
 // --reboot waits up to 15 minutes for dpkg, rpm or systemd-inhibit, and then reboots anyway. Since systemd 257, doing so
 // requires root or a sudoers rule for systemctl reboot --ignore-inhibitors.

@@ -12,11 +12,6 @@
 //
 // A long downtime looks like a jump, and delays deletions in the same way.
 //
-// # What a jump still costs
-//
-// If the plane's clock jumps ahead, tokens and invitations that appear expired stop working until you correct it. A
-// waiting order that appears expired is lost if its machine checks in meanwhile.
-//
 // The package must not know what is deleted.
 package clockjump
 

@@ -49,14 +49,4 @@
 //   - `artifact-signers`: keys whose artifacts are trusted, besides the one that `make build` links in.
 //   - `artifact-sign`: key that signs artifacts (secret).
 //   - `plugins.lock`: plugins that may run, with their SHA-256.
-//
-// # If single files are stolen
-//
-//   - With the workstation's upload records, a thief can read and delete your --file uploads. They cannot change them, or
-//     read output. To revoke: cancel those batches.
-//   - With the workstation's relayed connection records, a thief can use those connections while they are open, as the
-//     agent's account. They cannot open new ones. To revoke: fleet order cancel --running, as printed by fleet show
-//   - With the workstation's depot key, and a copy of the depot or a machine's audience, a thief can read that
-//     workstation's output. With the team directory, they can read what is encrypted for the team. They cannot reserve
-//     depot space, or submit orders. To revoke: delete depot-key. In a team, remove that workstation's SSH key.
 package localstate
