@@ -104,7 +104,8 @@ func (c *Client) usesPlanePort() bool {
 //
 // A fast link keeps its width. A slow link whose round trip grows is full, and gets one connection. Without such a queue, a slow
 // link either loses packets at random, where further connections harm nobody, or it is full behind a policer. The trial then
-// compares four connections with eight: only a link with room carries the slow start of the new ones on top.
+// compares four connections with eight: only a link with room carries the slow start of the new ones on top. A stream that is
+// too short for the comparison gets one connection.
 type widthTrial struct {
 	width  int
 	isFast bool // in the last period
@@ -160,9 +161,9 @@ func (t *widthTrial) endPeriod(rate float64, running int) {
 		if t.slow == widened {
 			t.width = MaxWidth
 		}
-	case rate > minGain*t.baseRate:
+	case running > maxParallelPieces && rate > minGain*t.baseRate:
 		t.baseRate = 0
-	case t.slow == widened+meanPeriods && t.baseRate > 0 && running > maxParallelPieces:
+	case t.slow == widened+meanPeriods && t.baseRate > 0:
 		t.width = 1
 	}
 }

@@ -42,3 +42,22 @@ func TestTrialLeavesFullLinkToNeighbours(t *testing.T) {
 		})
 	}
 }
+
+func TestShortArchiveNarrowsBehindPolicer(t *testing.T) {
+	const pieces, trip = 4, 100 * time.Millisecond
+	for name, rateOfSecond := range map[string][]int64{"steady": {1e5}, "bursty": {1e5, 1e5, 1e5, 1e5, 1e5, 1e5, 2e5}} {
+		t.Run(name, func(t *testing.T) {
+			trial := widthTrial{width: initialWidth(pieces)}
+			sample := linkSample{at: time.Unix(0, 1), shortestTrip: trip, recentTrip: trip}
+			for range 9 * time.Second / sampleInterval {
+				sample.at = sample.at.Add(sampleInterval)
+				sample.bytes += rateOfSecond[int(sample.at.Unix())%len(rateOfSecond)] / int64(time.Second/sampleInterval)
+				trial.observe(sample, min(trial.width, pieces))
+			}
+
+			if trial.width != 1 {
+				t.Errorf("got the width %d, want 1", trial.width)
+			}
+		})
+	}
+}
