@@ -83,9 +83,11 @@ func (c *Client) allowedWidth(isUpload, isFast bool) int {
 		return 1
 	case c.usesPlanePort() && spare != planePort: // nginx may be in between, whose few connections also carry check-ins
 		return 1
+	case spare == "" && isUpload: // an older depotd resumes only one upload for each order
+		return 1
 	case spare != "", header.Get(wire.HeaderLevel) == "": // a bucket states no level
 		return MaxWidth
-	case isFast && !isUpload: // an older depotd cannot decline a connection, and resumes only one upload for each order
+	case isFast: // an older depotd cannot decline a connection
 		return maxParallelPieces
 	}
 	return 1
