@@ -60,7 +60,7 @@ func (g *StreamGetter) Get(ctx context.Context, o Object) ([]byte, error) {
 	}
 
 	data := object.data.Bytes()
-	if err != nil && object.length == 0 && !errors.Is(err, ErrObjectNotFound) {
+	if object.length == 0 && errors.As(err, new(*Refusal)) {
 		data, err = g.storage.Get(ctx, o) // it is not optional, and waits for a busy bucket
 	}
 	if err == nil {
