@@ -37,7 +37,8 @@ func NewStreamGetter(ctx context.Context, storage Storage, first Object) *Stream
 		object := &g.objects[number%maxObjectsAhead]
 		object.isOptional = isOptional
 		object.onProgress = func() {
-			if number > first.SequenceNumber || object.data.Cap() > FilesPieceBytes/16 { // the capacity is the announced size
+			// The capacity is the announced size. A whole piece is rarely the last, and waiting for its flag would delay the others.
+			if number > 0 || object.data.Cap() > FilesPieceBytes {
 				g.isLong.Store(true)
 			}
 		}
