@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,7 +16,7 @@ func neverRespond(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done()
 
 func TestStreamGetterReportsSilenceAfterOneTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		getter := NewStreamGetter(t.Context(), BuiltIn{Client: clientOf(t, neverRespond)}, Object{})
+		getter := NewStreamGetter(t.Context(), BuiltIn{Client: clientOf(t, neverRespond)}, Object{}, new(sync.Mutex))
 		defer getter.Close()
 
 		began := time.Now()

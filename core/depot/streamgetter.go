@@ -3,6 +3,7 @@ package depot
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 )
 
@@ -15,15 +16,19 @@ type StreamGetter struct {
 	storage Storage
 	ahead   *Lookahead
 	isLong  atomic.Bool
+	wideMu  *sync.Mutex
+	isWide  bool // it holds wideMu
 	// objects is indexed by the number modulo its length, which is the lookahead's horizon.
 	objects [maxObjectsAhead]partialDownload
 }
 
-// NewStreamGetter returns the getter for the stream that begins with this object.
-func NewStreamGetter(ctx context.Context, storage Storage, first Object) *StreamGetter {
-	g := &StreamGetter{storage: storage}
+// NewStreamGetter returns the getter for the stream that begins with this object. Of the getters that share wideMu, only one
+// downloads ahead, which bounds the memory.
+func NewStreamGetter(ctx context.Context, storage Storage, first Object, wideMu *sync.Mutex) *StreamGetter {
+	g := &StreamGetter{storage: storage, wideMu: wideMu}
 	end := func() int {
-		if !g.isLong.Load() { // most streams are tiny, and need no further connection
+		g.isWide = g.isWide || (g.isLong.Load() && wideMu.TryLock()) // most streams are tiny, and need no further connection
+		if !g.isWide {
 			return 0
 		}
 		return MaxStoredArchiveBytes / FilesPieceBytes
@@ -71,4 +76,10 @@ func (g *StreamGetter) Get(ctx context.Context, o Object) ([]byte, error) {
 }
 
 // Close ends the downloads.
-func (g *StreamGetter) Close() { g.ahead.Stop() }
+func (g *StreamGetter) Close() {
+	g.ahead.Stop()
+	if g.isWide {
+		g.isWide = false
+		g.wideMu.Unlock()
+	}
+}
