@@ -76,7 +76,7 @@ func (i uploadReader) Read(p []byte) (int, error) {
 
 // uploadDestination is where an upload that can be continued goes.
 type uploadDestination struct {
-	uploadKey, object string // identify the upload; a slot has one at a time
+	uploadKey, object string // identify the upload; a key has one at a time (see uploadKeyFor)
 	openExisting      func() (io.Closer, error)
 	store             func(body io.Reader, size int64) error // returns the answer for the writer
 }

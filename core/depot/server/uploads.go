@@ -19,8 +19,8 @@ const (
 	activeUploadWindow = 90 * time.Second
 )
 
-// partialUploads keeps the beginnings of objects, one for each slot, so that their uploads can continue. Losing one costs only
-// time, so the files are not flushed and do not survive a restart. It is safe for concurrent use.
+// partialUploads keeps the beginnings of objects, one for each key (see uploadKeyFor), so that their uploads can continue.
+// Losing one costs only time, so the files are not flushed and do not survive a restart. It is safe for concurrent use.
 type partialUploads struct {
 	dir          string
 	maxIdleBytes int64 // of the uploads that no request holds
@@ -44,11 +44,11 @@ type partialUpload struct {
 
 func (s *partialUploads) path(u *partialUpload) string { return filepath.Join(s.dir, "upload-"+u.key) }
 
-// takeOver returns the upload of these bytes, which is empty if the slot had another one. The caller must release it. A
-// request that holds the slot is interrupted, because the loss of its connection may not have been noticed yet.
-func (s *partialUploads) takeOver(ctx context.Context, slot, object, mac string, interrupt func()) (*partialUpload, error) {
+// takeOver returns the upload of these bytes, which is empty if the key had another one. The caller must release it. A
+// request that holds the key is interrupted, because the loss of its connection may not have been noticed yet.
+func (s *partialUploads) takeOver(ctx context.Context, key, object, mac string, interrupt func()) (*partialUpload, error) {
 	s.mu.Lock()
-	u := s.byKey[slot]
+	u := s.byKey[key]
 	for u != nil && u.interruptHolder != nil {
 		u.interruptHolder()
 		released := u.released
@@ -59,13 +59,13 @@ func (s *partialUploads) takeOver(ctx context.Context, slot, object, mac string,
 			return nil, ctx.Err()
 		}
 		s.mu.Lock()
-		u = s.byKey[slot]
+		u = s.byKey[key]
 	}
 	defer s.mu.Unlock()
 
 	if u == nil || u.object != object || u.contentMAC != mac {
-		u = &partialUpload{key: slot, object: object, contentMAC: mac}
-		s.byKey[slot] = u
+		u = &partialUpload{key: key, object: object, contentMAC: mac}
+		s.byKey[key] = u
 	}
 
 	u.interruptHolder = interrupt
@@ -95,10 +95,10 @@ func (s *partialUploads) release(u *partialUpload, keep bool) {
 }
 
 // isInProgress reports whether the upload of an object makes progress.
-func (s *partialUploads) isInProgress(slot, object string) bool {
+func (s *partialUploads) isInProgress(key, object string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	u := s.byKey[slot]
+	u := s.byKey[key]
 	return u != nil && u.object == object && s.now().Sub(u.lastWriteAt) < activeUploadWindow
 }
 
