@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,11 +17,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -83,75 +87,92 @@ func (d *resumingDepot) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// The width of an upload depends on its speed, so the test needs simulated time.
 func TestPiecesAheadResumeAfterRestart(t *testing.T) {
-	const pieces, stalledPieces = 6, 4
 	for name, isDamaged := range map[string]bool{"whole": false, "damaged by a power cut": true} {
 		t.Run(name, func(t *testing.T) {
-			d := &resumingDepot{stalled: make(chan struct{}, 2*pieces), uploads: map[string]*upload{}}
-			server := httptest.NewTLSServer(d)
-			defer server.Close()
-
-			key, err := depot.NewAgeKey()
-			must(t, err)
-			grant := wire.DepotGrant{URL: server.URL, Pin: depot.PinOf(server.Certificate()), Token: "token",
-				ValidUntil: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
-			checkpoint := Checkpoint{OrderID: "o", AllOutputSent: true, Depot: wire.OrderDepot{DepotGrant: grant, Readers: []string{key.PublicKey()}}}
-			archive := make([]byte, pieces*depot.FilesPieceBytes)
-			rand.Read(archive)
-			m := &machine{t: t, dir: t.TempDir(), finished: true}
-			must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), checkpoint.encode(), 0o600))
-			must(t, os.WriteFile(filepath.Join(m.dir, shim.FetchedFile), archive, 0o600))
-
-			deadline, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-			defer cancel()
-			run := func(ctx context.Context) {
-				u := &Uploader{Sessions: m, IsPaused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger(),
-					Dial: func(grant *wire.DepotGrant, _ bool) Storage { return depot.NewSlotWriter(grant, depot.Route{}) }}
-				u.Init()
-				(&job{Uploader: u, sessionDir: m.dir}).run(ctx)
-			}
-
-			first, stop := context.WithCancel(deadline)
-			var running sync.WaitGroup
-			running.Go(func() { run(first) })
-			for range stalledPieces {
-				select {
-				case <-d.stalled:
-				case <-deadline.Done():
-					t.Error("too few pieces travel at once")
-				}
-			}
-			stop()
-			running.Wait()
-
-			must(t, filepath.WalkDir(m.dir, func(path string, e fs.DirEntry, err error) error {
-				if err == nil && isDamaged && e.Name() == shim.SealedFile {
-					err = os.Truncate(path, 1000)
-				}
-				return err
-			}))
-			d.mu.Lock()
-			d.stalled = nil
-			d.mu.Unlock()
-			run(deadline)
-
-			d.mu.Lock()
-			defer d.mu.Unlock()
-			var got []byte
-			for n := range pieces {
-				o := checkpoint.depotObject(depot.StreamFetched, n)
-				body, last, err := o.Open(key, d.uploads[path.Base(o.Name())].data)
-				if err != nil || last != (n == pieces-1) {
-					t.Fatalf("piece %d: got last=%t and %v", n, last, err)
-				}
-				got = append(got, body...)
-			}
-			if !bytes.Equal(got, archive) || (!isDamaged && d.received > len(archive)+len(archive)/100) {
-				t.Errorf("got %d bytes after %d were sent, want the archive's %d", len(got), d.received, len(archive))
-			}
-			if left, _ := filepath.Glob(m.dir + "/*"); len(left) > 0 {
-				t.Errorf("%s are left", strings.Join(left, ", "))
-			}
+			synctest.Test(t, func(t *testing.T) { restartDuringUpload(t, isDamaged) })
 		})
+	}
+}
+
+// dialBelowTLS returns a dialer for the in-memory network of a server, for a client that does its own TLS handshake.
+func dialBelowTLS(server *httptest.Server) dialer.Func {
+	transport := server.Client().Transport.(*http.Transport)
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := transport.DialTLSContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return conn.(*tls.Conn).NetConn(), nil
+	}
+}
+
+func restartDuringUpload(t *testing.T, isDamaged bool) {
+	const pieces, stalledPieces = 6, 4
+	d := &resumingDepot{stalled: make(chan struct{}, 2*pieces), uploads: map[string]*upload{}}
+	server := httptest.NewTestServer(t, d)
+	network := dialer.With(t.Context(), dialBelowTLS(server))
+
+	key, err := depot.NewAgeKey()
+	must(t, err)
+	grant := wire.DepotGrant{URL: "https://depot:8444", Pin: depot.PinOf(server.Certificate()), Token: "token",
+		ValidUntil: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
+	checkpoint := Checkpoint{OrderID: "o", AllOutputSent: true, Depot: wire.OrderDepot{DepotGrant: grant, Readers: []string{key.PublicKey()}}}
+	archive := make([]byte, pieces*depot.FilesPieceBytes)
+	rand.Read(archive)
+	m := &machine{t: t, dir: t.TempDir(), finished: true}
+	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), checkpoint.encode(), 0o600))
+	must(t, os.WriteFile(filepath.Join(m.dir, shim.FetchedFile), archive, 0o600))
+
+	deadline, cancel := context.WithTimeout(network, 2*time.Minute)
+	defer cancel()
+	run := func(ctx context.Context) {
+		u := &Uploader{Sessions: m, IsPaused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger(),
+			Dial: func(grant *wire.DepotGrant, _ bool) Storage { return depot.NewSlotWriter(grant, depot.Route{}) }}
+		u.Init()
+		(&job{Uploader: u, sessionDir: m.dir}).run(ctx)
+	}
+
+	first, stop := context.WithCancel(deadline)
+	var running sync.WaitGroup
+	running.Go(func() { run(first) })
+	for range stalledPieces {
+		select {
+		case <-d.stalled:
+		case <-deadline.Done():
+			t.Error("too few pieces travel at once")
+		}
+	}
+	stop()
+	running.Wait()
+
+	must(t, filepath.WalkDir(m.dir, func(path string, e fs.DirEntry, err error) error {
+		if err == nil && isDamaged && e.Name() == shim.SealedFile {
+			err = os.Truncate(path, 1000)
+		}
+		return err
+	}))
+	d.mu.Lock()
+	d.stalled = nil
+	d.mu.Unlock()
+	run(deadline)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var got []byte
+	for n := range pieces {
+		o := checkpoint.depotObject(depot.StreamFetched, n)
+		body, last, err := o.Open(key, d.uploads[path.Base(o.Name())].data)
+		if err != nil || last != (n == pieces-1) {
+			t.Fatalf("piece %d: got last=%t and %v", n, last, err)
+		}
+		got = append(got, body...)
+	}
+	if !bytes.Equal(got, archive) || (!isDamaged && d.received > len(archive)+len(archive)/100) {
+		t.Errorf("got %d bytes after %d were sent, want the archive's %d", len(got), d.received, len(archive))
+	}
+	if left, _ := filepath.Glob(m.dir + "/*"); len(left) > 0 {
+		t.Errorf("%s are left", strings.Join(left, ", "))
 	}
 }
