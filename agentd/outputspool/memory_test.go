@@ -70,3 +70,46 @@ func TestGrownHoldTakesMoreBeforeItWaits(t *testing.T) {
 		}
 	})
 }
+
+func TestLaggingReaderNeverSeesReusedMemory(t *testing.T) {
+	s, err := CreateHeld(t.TempDir()+"/spool", MinLimit, MinLimit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	s.AllowDropping()
+
+	var written []byte
+	replaceAllOutput := func() {
+		more := make([]byte, 2*MinLimit)
+		rand.Read(more)
+		written = append(written, more...)
+		write(s, Stdout, more)
+	}
+	replaceAllOutput()
+
+	for _, dropsDuringRead := range []bool{false, true} {
+		c := s.Cursor(s.State().OldestOffset)
+		locate := c.locate
+		c.locate = func(at int64) (State, segment) {
+			if dropsDuringRead {
+				defer replaceAllOutput() // after the cursor has found its segment, and before it reads
+			}
+			return locate(at)
+		}
+
+		chunk, _, err := c.Next(1000)
+		replaceAllOutput()
+		if want := written[chunk.Offset:][:1000]; err != nil || !bytes.Equal(chunk.Data, want) {
+			t.Fatalf("dropped during the read: %t; got %d other bytes at %d, and %v", dropsDuringRead, len(chunk.Data), chunk.Offset, err)
+		}
+
+		c.locate = locate
+		if gap, _, err := c.Next(1000); err != nil || gap.Data != nil || gap.LostEndOffset != s.State().OldestOffset {
+			t.Fatalf("got %d bytes, a gap until %d and %v; want only a gap", len(gap.Data), gap.LostEndOffset, err)
+		}
+		if got, lost := readAll(t, c, MaxRecord); lost > 0 || !bytes.HasSuffix(written, got) || c.Offset() != int64(len(written)) {
+			t.Fatalf("got %d other bytes after the gap, and lost %d", len(got), lost)
+		}
+	}
+}

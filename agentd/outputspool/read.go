@@ -9,6 +9,7 @@ import (
 	"sort"
 	"strconv"
 	"strings"
+	"sync/atomic"
 )
 
 // Reader gives read access to the output that a spool had when it was opened.
@@ -103,7 +104,8 @@ func (s *Reader) Forget() error {
 // Cursor returns a cursor that starts at the given output offset.
 func (s *Reader) Cursor(from int64) *Cursor {
 	path := func(start int64) string { return segmentPath(s.dir, start) }
-	return &Cursor{segmentPath: path, offset: max(from, 0), locate: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
+	return &Cursor{segmentPath: path, offset: max(from, 0), activeReads: new(atomic.Int32),
+		locate: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
 }
 
 // Cursor reads a spool forward. It is not safe for concurrent use.
@@ -111,6 +113,7 @@ type Cursor struct {
 	segmentPath func(start int64) string // returns the path of a segment
 	offset      int64
 	locate      func(at int64) (State, segment) // returns the spool's state and the segment that contains offset `at`
+	activeReads *atomic.Int32                   // see Spool.activeReads
 
 	file             *os.File
 	source           io.ReaderAt // the file, or the content of a segment in memory
@@ -149,6 +152,9 @@ func (c *Cursor) SkipTo(to Position) {
 // Next returns the next chunk, with at most limit bytes of data. ok is false if the spool has no
 // further output yet.
 func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
+	c.activeReads.Add(1)
+	defer c.activeReads.Add(-1)
+
 	for {
 		st, g := c.locate(c.offset)
 		if c.offset >= st.EndOffset {
