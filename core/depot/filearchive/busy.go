@@ -1,8 +1,10 @@
 package filearchive
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"io/fs"
 	"os"
@@ -85,6 +87,10 @@ func (p *Packer) addWithCompanions(f source, mayCut bool) error {
 			group = append(group, companion)
 		}
 	}
+	if len(group) == 1 && p.Held == nil {
+		return p.addFile(f, mayCut)
+	}
+
 	before, _ := p.stat(f.path)
 	isHeld := func(name string, info fs.FileInfo) bool {
 		return p.Held != nil && info != nil && p.Held.Has(wire.HeldFileOf(name, info))
@@ -125,16 +131,19 @@ func isSameState(a, b fs.FileInfo) bool {
 func isFresh(info fs.FileInfo) bool { return time.Since(info.ModTime()).Abs() <= timeResolution }
 
 // wasRewritten reports whether a file may never have begun with the bytes that were read. As in package filecopy, a log that
-// grows is read a second time.
-func wasRewritten(file *os.File, before fs.FileInfo, read wire.FileStart) bool {
+// grows is read a second time. digest has those bytes, and has them again if the result is false.
+func (p *Packer) wasRewritten(file *os.File, before fs.FileInfo, size int64, digest hash.Hash) bool {
 	now, err := file.Stat()
 	if err != nil || (isSameState(before, now) && !isFresh(now)) {
 		return false
 	} else if !isSameState(before, now) && now.Size() <= before.Size() {
 		return true
 	}
-	isIntact, _ := StartsWith(io.NewSectionReader(file, 0, read.Size), read, io.Discard)
-	return !isIntact
+
+	first := digest.Sum(nil)
+	digest.Reset()
+	n, err := io.CopyBuffer(digest, io.NewSectionReader(file, 0, size), p.buffer[:])
+	return err != nil || n != size || !bytes.Equal(digest.Sum(nil), first)
 }
 
 type countingWriter struct {
