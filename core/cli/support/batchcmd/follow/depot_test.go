@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"errors"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -190,4 +191,48 @@ func TestReaderContinuesInReplacedOutput(t *testing.T) {
 			t.Errorf("got %q, %v", printed, err)
 		}
 	})
+}
+
+// uploadingShelf reports an upload in progress until shelf.lateBy has passed.
+type uploadingShelf struct {
+	*shelf
+	polls int
+}
+
+func (s *uploadingShelf) Get(_ context.Context, o depot.Object) ([]byte, error) {
+	s.polls++
+	if time.Since(s.began) < s.lateBy {
+		return nil, depot.ErrUploadInProgress
+	}
+	return o.Seal([]string{s.key.PublicKey()}, []byte("piece"), true)
+}
+
+func TestPollsOftenOnlyWhileUploadMayBeFast(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		upload, maxLag time.Duration
+		maxPolls       int
+	}{
+		{"a fast link", 800 * time.Millisecond, 25 * time.Millisecond, 40},
+		{"a slow link", time.Minute, 500 * time.Millisecond, 210},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &uploadingShelf{shelf: newShelf(t)}
+				s.lateBy = c.upload
+				reader := s.reader()
+				reader.Storage = s
+				archive, err := reader.OpenFetchedFiles(t.Context(), "m", "o", 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer archive.Close()
+
+				_, err = io.ReadAll(archive)
+				if lag := time.Since(s.began) - c.upload; err != nil || lag > c.maxLag || s.polls > c.maxPolls {
+					t.Errorf("got %v with a lag of %v after %d polls, want at most %v and %d", err, lag, s.polls, c.maxLag, c.maxPolls)
+				}
+			})
+		})
+	}
 }
