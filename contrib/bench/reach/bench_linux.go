@@ -25,6 +25,7 @@
 //   - streams: bulk streams at a round trip of 100 ms, over SSH and through a relay
 //   - sharing: keystrokes during a copy, and a copy beside an idle shell
 //   - depot: --file and --fetch through a distant depot, as a fraction of curl's time; -rows selects the links and data
+//   - downloaders: a relayed shell, team rm and check-ins while -devices simulated devices download from the depot
 //   - relayed: output, forwards and copies through a nearby relay, compared with ssh and scp through a TCP proxy
 //   - cipher: the CPU time of a relay on a processor without AES instructions, compared with sshd
 //   - scrollback: the bytes that fleet attach receives after a file listing, compared with tmux
@@ -60,13 +61,14 @@ func main() {
 	flag.IntVar(&size.behind, "behind", 1000, "the number of connections through the jump host")
 	tree := flag.String("tree", "", "the `directory` that the part recopy copies (default: the source of Go's standard library)")
 	rows := flag.String("rows", "far,text,lossy,mid,tree", "the `rows` of the part depot")
+	devices := flag.Int("devices", 2000, "the number of devices in the part downloaders")
 	flag.Parse()
 	if flag.NArg() < 1 || flag.NArg() > 2 || min(size.machines, size.parallel, size.rounds, size.behind) < 1 {
-		fmt.Fprintln(os.Stderr, "usage: reach [-machines N] [-parallel N] [-rounds N] [-behind N] [-tree DIR] [-rows LIST] BIN [PART]")
+		fmt.Fprintln(os.Stderr, "usage: reach [-machines N] [-parallel N] [-rounds N] [-behind N] [-tree DIR] [-rows LIST] [-devices N] BIN [PART]")
 		os.Exit(2)
 	}
 
-	if err := run(context.Background(), flag.Arg(0), flag.Arg(1), size, recopiedTree(*tree), depotRows(*rows)); err != nil {
+	if err := run(context.Background(), flag.Arg(0), flag.Arg(1), size, recopiedTree(*tree), depotRows(*rows), downloaderCount(*devices)); err != nil {
 		fmt.Fprintln(os.Stderr, "reach:", err)
 		os.Exit(1)
 	}
@@ -76,7 +78,7 @@ type quiet struct{}
 
 func (quiet) Logf(string, ...any) {}
 
-func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree, rows depotRows) error {
+func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree, rows depotRows, devices downloaderCount) error {
 	if err := lab.Available(); err != nil {
 		return fmt.Errorf("the lab cannot run: %w", err)
 	}
@@ -94,7 +96,7 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 		{"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"streams", streams},
 		{"plainssh", plainSSH}, {"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
 		{"recopy", tree.measure}, {"sharing", sharing}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays},
-		{"depot", rows.measure}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback}} {
+		{"depot", rows.measure}, {"downloaders", devices.measure}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback}} {
 		if part != "" && part != p.name {
 			continue
 		}

@@ -172,15 +172,23 @@ func (b *bench) sinceClaim(forget func() error, command []string, at string) err
 	return nil
 }
 
+// reservationSigner returns a depot.ReserveOptions.Sign with the lab's key.
+func (b *bench) reservationSigner() (func(message []byte) ([]byte, error), error) {
+	text, err := os.ReadFile(b.lab.KeyPath())
+	if err != nil {
+		return nil, err
+	}
+	key, err := ssh.ParsePrivateKey(text)
+	if err != nil {
+		return nil, err
+	}
+	return func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }, nil
+}
+
 // openPlaces prints the depot's memory for each of 200 relays. Each has a joined stream that has carried data, and a waiting one.
 func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	const count = 200
-	text, err := os.ReadFile(b.lab.KeyPath())
-	if err != nil {
-		return err
-	}
-
-	key, err := ssh.ParsePrivateKey(text)
+	sign, err := b.reservationSigner()
 	if err != nil {
 		return err
 	}
@@ -188,7 +196,6 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	client := depot.NewClient(b.depotURL(), pin, depot.Route{})
 	defer client.Close()
 
-	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
 	reservation, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, depot.ReserveOptions{Until: time.Now().Add(time.Hour), Sign: sign})
 	if err != nil {
 		return err
