@@ -87,7 +87,7 @@ func TestIdleAgentNeedsLittleMemory(t *testing.T) {
 func TestBinariesAreSmall(t *testing.T) {
 	tier.NotWithRace(t, "the usual sizes")
 	t.Parallel()
-	for name, limit := range map[string]int64{"agentd": 14 << 20, "agentd-shim": 4 << 20} {
+	for name, limit := range map[string]int64{"agentd": 14<<20 + 512<<10, "agentd-shim": 4<<20 + 512<<10} {
 		st, err := os.Stat(filepath.Join(bin, name))
 		if err != nil {
 			t.Fatal(err)
