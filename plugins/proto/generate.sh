@@ -4,7 +4,7 @@
 #
 # Compiling buf takes minutes. A successful run therefore writes the checksums of its input and output to generated.sum,
 # and `generate.sh --check` only verifies that none of these files has changed since.
-# buf has its own tools.mod, because it needs a newer Go than the rest of the project.
+# buf has its own tools.mod, so that its modules do not change the versions in go.mod.
 set -eu
 cd "$(dirname "$0")"
 buf() { go tool -modfile=tools.mod buf "$@"; }
