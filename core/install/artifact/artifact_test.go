@@ -211,7 +211,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 	}
 
 	prog := link("-s -w")
-	withoutUUID := link("-s -w -buildid=")
+	withoutUUID := link("-s -w -B none")
 	if !bytes.Equal(prog, link("-s -w")) {
 		t.Error("two builds with a UUID differ")
 	}

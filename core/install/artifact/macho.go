@@ -29,7 +29,7 @@ func checkMachO(name, arch string, program []byte) error {
 		return fault.New(fault.Refused, "unsigned_binary", "%s has no code signature, and darwin/arm64 refuses to run it", name)
 	case !hasLoadCommand(f, machoUUID):
 		return fault.New(fault.Refused, "no_uuid", "%s has no UUID (LC_UUID), so macOS cannot allow it to use the local network", name).
-			WithHint("build it without the linker flag -buildid=")
+			WithHint("build it without the linker flag -B none")
 	}
 
 	return nil
