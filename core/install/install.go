@@ -42,6 +42,9 @@ type installer struct {
 	// Set by "verify".
 	needsTrial        bool   // the new version gets a trial run before it becomes current
 	rollbackVersionID string // the version to roll back to, or ""
+
+	// Set by "first-check".
+	blockers []wire.Blocker // from the agent itself; the plane may not have them yet
 }
 
 // Install installs agentd on a machine and links the machine. Even on error, it returns a document that lists
@@ -179,7 +182,8 @@ func (op *installer) awaitCheckInAndCommit(ctx context.Context) (bool, string, e
 		op.inst.PruneVersions(ctx)
 	}
 
-	return false, "generation " + fmt.Sprint(id.CredentialGeneration) + op.inst.BlockersNoteIfBackgrounded(ctx) + op.inst.VolatileDiskNote(ctx), nil
+	op.blockers = op.inst.BlockersIfBackgrounded(ctx)
+	return false, "generation " + fmt.Sprint(id.CredentialGeneration) + op.inst.BlockersNote(op.blockers) + op.inst.VolatileDiskNote(ctx), nil
 }
 
 // verifyIdentityAndLink verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
@@ -203,6 +207,9 @@ func (op *installer) verifyIdentityAndLink(ctx context.Context) (bool, string, e
 	}
 
 	op.runner.Result.IdentityMatched.PlaneRowConfirmed = true
+	if b := wire.FindBlocker(op.blockers, wire.CodeLoginBound); b != nil && wire.FindBlocker(row.Readiness.Blockers, b.Code) == nil {
+		row.Readiness.Blockers = append(row.Readiness.Blockers, *b) // the exit code depends on it
+	}
 	op.runner.Result.Machine = &row
 	if err := op.env.saveAudienceAndKey(id); err != nil {
 		return false, "", err

@@ -220,12 +220,11 @@ func (inst *Installation) restartAndWait(ctx context.Context, request func(conte
 // probeTimeout limits the wait for the agent's probes.
 const probeTimeout = 15 * time.Second
 
-// BlockersNoteIfBackgrounded returns a note that lists the agent's blockers. It returns "" unless the agent was started in
-// the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
-// to the plane.
-func (inst *Installation) BlockersNoteIfBackgrounded(ctx context.Context) (note string) {
+// BlockersIfBackgrounded returns the agent's blockers if it was started in the background from the installer's SSH login.
+// Logging out may kill such an agent before it can report them to the plane.
+func (inst *Installation) BlockersIfBackgrounded(ctx context.Context) []wire.Blocker {
 	if inst.ServiceRecord == nil || !slices.Contains(inst.ServiceRecord.PersistenceNeeds, sdk.NeedBackground) {
-		return ""
+		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -238,10 +237,15 @@ func (inst *Installation) BlockersNoteIfBackgrounded(ctx context.Context) (note 
 	})
 	if err != nil {
 		inst.deps.Verbosef("cannot ask the agent for its blockers: %v", err)
-		return ""
+		return nil
 	}
 
-	for _, b := range st.Blockers {
+	return st.Blockers
+}
+
+// BlockersNote lists the blockers that prevent work, for the detail of a step.
+func (inst *Installation) BlockersNote(blockers []wire.Blocker) (note string) {
+	for _, b := range blockers {
 		if b.Severity != wire.SeverityWarn {
 			remedy := fault.FillMachineName(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.MachineID, "MACHINE"))
 			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, remedy), "; ")
