@@ -42,8 +42,9 @@ func NewStreamGetter(ctx context.Context, storage Storage, first Object, wideMu 
 		object := &g.objects[number%maxObjectsAhead]
 		object.isOptional = isOptional
 		object.onProgress = func() {
-			// The capacity is the announced size. A whole piece is rarely the last, and waiting for its flag would delay the others.
-			if number > 0 || object.data.Cap() > FilesPieceBytes {
+			// The capacity is the announced size. A whole piece can be this small after compression, and waiting to learn
+			// whether it is the last would delay the others by a second.
+			if number > 0 || object.data.Cap() > FilesPieceBytes/8 {
 				g.isLong.Store(true)
 			}
 		}
