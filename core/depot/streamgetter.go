@@ -67,7 +67,8 @@ func (g *StreamGetter) Get(ctx context.Context, o Object) ([]byte, error) {
 	}
 
 	data := object.data.Bytes()
-	if object.length == 0 && errors.As(err, new(*Refusal)) {
+	optionalFailed := object.isOptional && err != nil && !errors.Is(err, ErrObjectNotFound)
+	if object.length == 0 && (optionalFailed || errors.As(err, new(*Refusal))) {
 		data, err = g.storage.Get(ctx, o) // it is not optional, and waits for a busy bucket
 	}
 	if err == nil {
