@@ -44,7 +44,7 @@ type installer struct {
 	rollbackVersionID string // the version to roll back to, or ""
 
 	// Set by "first-check".
-	blockers []wire.Blocker // from the agent itself; the plane may not have them yet
+	blockers []wire.Blocker // from the agent itself, because the plane's can be outdated; nil if it was not asked
 }
 
 // Install installs agentd on a machine and links the machine. Even on error, it returns a document that lists
@@ -207,9 +207,10 @@ func (op *installer) verifyIdentityAndLink(ctx context.Context) (bool, string, e
 	}
 
 	op.runner.Result.IdentityMatched.PlaneRowConfirmed = true
-	if b := wire.FindBlocker(op.blockers, wire.CodeLoginBound); b != nil && wire.FindBlocker(row.Readiness.Blockers, b.Code) == nil {
-		row.Readiness.Blockers = append(row.Readiness.Blockers, *b) // the exit code depends on it
+	if op.blockers == nil {
+		op.blockers = row.Readiness.Blockers
 	}
+	op.runner.Result.LoginBound = wire.FindBlocker(op.blockers, wire.CodeLoginBound)
 	op.runner.Result.Machine = &row
 	if err := op.env.saveAudienceAndKey(id); err != nil {
 		return false, "", err

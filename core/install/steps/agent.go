@@ -221,7 +221,7 @@ func (inst *Installation) restartAndWait(ctx context.Context, request func(conte
 const probeTimeout = 15 * time.Second
 
 // BlockersIfBackgrounded returns the agent's blockers if it was started in the background from the installer's SSH login.
-// Logging out may kill such an agent before it can report them to the plane.
+// Logging out may kill such an agent before it can report them to the plane. The result is nil only if they are unknown.
 func (inst *Installation) BlockersIfBackgrounded(ctx context.Context) []wire.Blocker {
 	if inst.ServiceRecord == nil || !slices.Contains(inst.ServiceRecord.PersistenceNeeds, sdk.NeedBackground) {
 		return nil
@@ -240,7 +240,7 @@ func (inst *Installation) BlockersIfBackgrounded(ctx context.Context) []wire.Blo
 		return nil
 	}
 
-	return st.Blockers
+	return append([]wire.Blocker{}, st.Blockers...)
 }
 
 // BlockersNote lists the blockers that prevent work, for the detail of a step.

@@ -19,6 +19,8 @@ type InstallResult struct {
 	IdentityMatched IdentityMatches  `json:"matched"`
 	// StopsAtLogout is set if the install could not enable the lingering that the agent needs.
 	StopsAtLogout *Blocker `json:"stops_at_logout,omitempty"`
+	// LoginBound is set if a logout stops the agent in spite of lingering.
+	LoginBound *Blocker `json:"-"`
 	// Error is set only when the command reports on several hosts and this one failed.
 	Error *CLIErrorDetail `json:"error,omitempty"`
 }
