@@ -165,10 +165,15 @@ func TestFullDiskBlocksNoRemoval(t *testing.T) { // R23
 	succeed(t, err)
 	_, err = owner.RemovePerson(t.Context(), "mo")
 	succeed(t, err)
+
+	// An ordinary change can fit into pages that the removals have freed. The reserve would hold hundreds.
+	changes := 0
 	for _, b := range machines[1:] {
 		fill()
-		if relabel(0) == nil {
-			t.Fatal("an ordinary change has used the reserve")
+		for relabel((changes+1)*len(machines)) == nil {
+			if changes++; changes > 10 {
+				t.Fatal("ordinary changes have used the reserve")
+			}
 		}
 		_, err := owner.Delete(t.Context(), b.id)
 		succeed(t, err)
