@@ -112,6 +112,8 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	})
 
 	exit, ok := s.runCommandCatchingPanic(ctx, c)
+	s.awaitFurtherLogins(ctx, c.commandID)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"io"
 	"sync"
 	"time"
@@ -15,10 +16,20 @@ import (
 //   - It expires scriptMuxLifetime after its start, when a key file of one of its logins changes, and at `fleet mux stop` or
 //     `fleet logout`. It then admits no command, so none can use a login that is older than that, even at a jump host.
 //   - An admitted command keeps its connections until it ends, whether they are idle or the mux has expired.
+//   - A connection that has been idle must respond before it carries a command. Otherwise a machine that has died since would not
+//     be unreachable, but might have started the command, and fleet would try for minutes to find out.
+//   - A command ends only after the further logins that it has begun, because the end of a container kills the mux without warning.
 //   - It exits when it has no client, and has either expired or closed its last connection.
 
 // scriptMuxLifetime keeps a job that runs every minute from outliving the removal of its key.
 const scriptMuxLifetime = 10 * time.Minute
+
+const (
+	// idleTestAfter spares the commands that follow each other directly the test's round trip.
+	idleTestAfter = time.Second
+	// idleTestTimeout is shorter than aliveTimeout, because closing an unused connection costs only a login.
+	idleTestTimeout = 5 * time.Second
+)
 
 // admission decides which commands a script's mux serves. It is safe for concurrent use. A nil admission admits all.
 type admission struct {
@@ -116,7 +127,7 @@ func (d *admission) isHeld(w *sharedConn) bool {
 }
 
 // serveBegin serves mux.OpBegin.
-func (a *requester) serveBegin() {
+func (a *requester) serveBegin(ctx context.Context) {
 	leave, ok := a.server.admission.admit(a.hello.CommandID)
 	a.sendAnswer(mux.Answer{Superseded: !ok})
 	if !ok {
@@ -127,6 +138,65 @@ func (a *requester) serveBegin() {
 	io.CopyN(io.Discard, a.conn, 1)
 	if a.server.OnCommandEnd != nil {
 		a.server.OnCommandEnd()
+	}
+	a.server.awaitFurtherLogins(ctx, a.hello.CommandID)
+}
+
+// awaitFurtherLogins gives the further logins that a script's command has begun mux.LoginGrace to finish.
+func (s *Server) awaitFurtherLogins(ctx context.Context, command string) {
+	if !s.ForScripts {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, mux.LoginGrace)
+	defer cancel()
+
+	s.mu.Lock()
+	conns := s.sortedConns()
+	s.mu.Unlock()
+
+	for _, w := range conns {
+		w.mu.Lock()
+		t := w.dialing
+		w.mu.Unlock()
+
+		if t != nil && w.isForLanes() && t.commandID == command {
+			select {
+			case <-t.done:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// testIfIdle starts to test a connection that no command has used for a while, and closes it if it is dead. The caller holds w.mu.
+func (s *Server) testIfIdle(w *sharedConn) {
+	conn := w.liveConn()
+	isIdle := w.clientCount == 0 && time.Since(w.usedAt) > idleTestAfter && !s.admission.isHeld(w)
+	if !s.ForScripts || conn == nil || !isIdle || w.isForLanes() {
+		return
+	}
+
+	done := make(chan struct{})
+	w.idleTestDone = done
+	s.wg.Go(func() {
+		defer close(done)
+		if !conn.PingOrClose(idleTestTimeout) {
+			<-conn.Done()
+		}
+	})
+}
+
+func (w *sharedConn) awaitIdleTest(ctx context.Context) {
+	w.mu.Lock()
+	done := w.idleTestDone
+	w.mu.Unlock()
+
+	if done != nil {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
 	}
 }
 
