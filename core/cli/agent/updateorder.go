@@ -1,14 +1,11 @@
 package agent
 
 import (
-	"cmp"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
@@ -26,11 +23,6 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 		kept := install.NewerAgentError{Installed: step.from.AgentVersion, Offered: step.to.AgentVersion}
 		return agentmaint.Order{SkipReason: kept.Error()}, nil
 	}
-	if p.opts.overwriteServiceFiles && artifact.IsNewerVersion(step.to.AgentVersion, agent.Version) {
-		// The installed agent runs the order, and may not know the flag.
-		return agentmaint.Order{}, fault.New(fault.Refused, tooold.CodeAgent, "only an up-to-date agent can overwrite service files through an order").
-			WithHint("run the update without --overwrite-service-files first")
-	}
 
 	var order agentmaint.Order
 	mayRemove := !reportsPlugins(agent) && len(p.opts.allowedPluginLosses.Remove) > 0
@@ -43,21 +35,12 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 
 	order.BatchKind = wire.KindUpdate
 	order.Replaces = "fleet-update"
-	order.CompleteBeforeSubmit = func(o *agentmaint.Order) error { return p.addScriptAndArtifact(o, agent, step) }
+	order.CompleteBeforeSubmit = func(o *agentmaint.Order) error { return p.addScriptAndArtifact(o, step) }
 	if order.SkipReason != "" {
 		return order, nil
 	}
 
-	return order, cmp.Or(agentmaint.RequireMaintenanceOrders(agent), p.checkNowFlagSupported(agent))
-}
-
-// checkNowFlagSupported returns an error if the user passed --now, and the agent cannot do that through an order.
-func (p *updatePlan) checkNowFlagSupported(agent wire.MachineAgent) error {
-	if p.opts.ignoreSessions && !slices.Contains(agent.FeatureAnswers, wire.FeatureUpdateNow) {
-		return tooold.Agent("", "for --now without SSH").
-			WithHint("run the update without --now; it starts once the machine's sessions have exited")
-	}
-	return nil
+	return order, agentmaint.RequireMaintenanceOrders(agent)
 }
 
 func reportsPlugins(agent wire.MachineAgent) bool {
@@ -68,11 +51,7 @@ func reportsPlugins(agent wire.MachineAgent) bool {
 //
 // This workstation has verified the artifact, so the order tells the machine which keys to trust for it. The order also
 // forbids a downgrade unless the user asked for one, because the plane could deliver it after a newer update.
-func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.MachineAgent, step versionChange) error {
-	if err := p.checkNowFlagSupported(agent); err != nil { // AsOrder does not check an order that only replaces a waiting one
-		return err
-	}
-
+func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, step versionChange) error {
 	art, err := step.to.PackAndSign()
 	if err != nil {
 		return err
@@ -94,21 +73,15 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 	if p.opts.ignoreSessions {
 		args = append(args, "--now")
 	}
-
-	if reportsPlugins(agent) {
-		args = append(args, p.opts.allowedPluginLosses.UpdateFlags()...)
-	}
-
-	args = append(args, filepath.Base(manifest))
-	script := agentmaint.UpdateScript
 	if p.opts.minUptime > 0 {
-		script = agentmaint.WatchedUpdateScript
-		args = slices.Insert(args, 0, p.opts.minUptime.String())
+		args = append(args, "--stay-up", p.opts.minUptime.String())
 	}
+	args = append(args, p.opts.allowedPluginLosses.UpdateFlags()...)
+	args = append(args, filepath.Base(manifest))
 
-	if !reportsPlugins(agent) {
-		script = agentmaint.RequireKnownPluginsScript + script
-		args = slices.Insert(args, 0, p.keptOrRemovedPlugins(agent, art))
+	script := agentmaint.UpdateScript
+	if step.downgrades() || order.SkipReason != "" {
+		script = agentmaint.InstalledUpdateScript
 	}
 
 	work := agentmaint.ShellOrder(script, args...).Work
@@ -117,16 +90,6 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 	order.Work = work
 	order.LocalFiles = batch.NewLocalFiles(manifest, manifest+".sig", archive)
 	return nil
-}
-
-// keptOrRemovedPlugins lists the plugins that the update accounts for, because the artifact includes them or the user is
-// removing them. It is the argument for agentmaint.RequireKnownPluginsScript.
-func (p *updatePlan) keptOrRemovedPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
-	names := slices.DeleteFunc(slices.Clone(p.opts.allowedPluginLosses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
-	for _, plugin := range art.VendorPlugins {
-		names = append(names, plugin.Name)
-	}
-	return strings.Join(names, " ")
 }
 
 // archivePathOrSave returns the absolute path of an artifact's archive. It saves a composed artifact once.

@@ -19,7 +19,7 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 		"meeting":                {OrderID: "o_1", RelayPerson: "dana", Argv: []string{"/data/fleet-plugins", wire.RelaySubcommand}},
 		"agentd restart":         shell("o_1", agentmaint.AgentdScript, "agentd", "restart"),
 		"agentd signers sync":    shell("o_1", install.SyncSignersOrder, "agentd", "a long list", "", "signers sync"),
-		"agentd update a.json":   shell("o_1", agentmaint.RequireKnownPluginsScript+agentmaint.UpdateScript, "agentd", "probe-x", "a.json"),
+		"agentd update a.json":   shell("o_1", agentmaint.UpdateScript, "agentd", "a.json"),
 		"/bin/sh -c id agentd x": shell("o_1", "id", "agentd", "x"),
 		"/bin/sh -c 'rm x'":      shell("o_1", "rm x"),
 		"/bin/sh -c id agentd":   shell("", "id", "agentd"),

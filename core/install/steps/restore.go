@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/core/plugin"
 )
 
-// The invariant: the way back to a version does not depend on the plugin of the version that is left (R4). Over SSH, that is
-// the workstation's plugin, so the machine restarts the service with its own copy. Root must not run a copy that another account
-// can replace. Such a machine, and one whose own copy fails, gets the workstation's
-// plugin, and whatever else still works if that one fails.
+// The invariant: the way back to a version does not depend on the plugin of the version that is left (R4). That is the
+// installer's own plugin, so the machine restarts the service with the earlier version's copy. A workstation must not give sudo
+// to a copy that the account can replace. It then uses its own plugin, as every installer does if the machine's copy fails. If
+// that plugin fails too, the installer tries whatever else still works.
 
 // restartAsEarlierVersion restarts the service after "current" was pointed back at a version. "other" is the version that is left.
 func (inst *Installation) restartAsEarlierVersion(ctx context.Context, version, other string) error {
-	if _, isLocal := inst.Conn.(localConnection); !isLocal && inst.ServiceRecord != nil && !inst.isNonRootSystemScope() {
+	if inst.ServiceRecord != nil && (inst.isLocal() || !inst.isNonRootSystemScope()) {
 		for _, program := range []string{version, other} { // the first may be too old for this action
 			outcome, err := inst.runServiceStep(ctx, program, "--plugin-of", version, "restart")
 			if outcome.Error != "" { // the update may have been meant to replace that plugin
@@ -69,9 +69,6 @@ func (s LocalServiceStep) RestartService(ctx context.Context, version string) (S
 	if err != nil {
 		return ServiceOutcome{}, err
 	}
-	if c.inst.isNonRootSystemScope() {
-		return ServiceOutcome{}, nil
-	}
 	if c.priorState, err = osservice.ReadState(ctx, c.inst.RemoteShell, c.inst.Dirs.Data); err != nil {
 		return ServiceOutcome{}, err
 	}
@@ -96,7 +93,7 @@ func (inst *Installation) withStoppedAgentHint(ctx context.Context, failure erro
 	}
 
 	start := "fleet start " + cmp.Or(inst.MachineID, "MACHINE")
-	if _, isLocal := inst.Conn.(localConnection); isLocal {
+	if inst.isLocal() {
 		start = inst.AgentdCommand("start")
 	}
 	return AddHint(failure, "the agent is not running; to start it, run: "+start)

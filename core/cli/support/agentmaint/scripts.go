@@ -7,16 +7,14 @@ import (
 	"fleet.example/fleet/core/install"
 )
 
-// UpdateScript is the script of an update.
-const UpdateScript = `exec "$FLEET_AGENTD" update "$@"`
+// UpdateScript unpacks the order's artifact, and runs that version's agentd update with the script's arguments. The
+// installed version only delivers the files, so neither its age nor a fault in its updater is an obstacle (R4).
+const UpdateScript = `(umask 022; gzip -dc ./*.tar.gz | tar -xf -) && ./agentd version | grep -q '^agentd ' ||
+  { echo "cannot unpack and run the new agent, so nothing was changed" >&2; exit 1; }
+exec ./agentd update --data "${FLEET_AGENTD%/current/agentd}" "$@"`
 
-// WatchedUpdateScript is the script for an update whose new version must keep running for the period in $1. If the current
-// agent has no --stay-up, the script updates it first, and lets the new version do the watching.
-const WatchedUpdateScript = `period=$1; shift
-watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
-watches || "$FLEET_AGENTD" update "$@" || exit
-watches || exit 0
-exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
+// InstalledUpdateScript is the script of an update that brings nothing newer, such as a downgrade.
+const InstalledUpdateScript = `exec "$FLEET_AGENTD" update "$@"`
 
 // RollbackScript runs agentd with the arguments "rollback" and optionally "--forward". A rollback leaves an older agent, which
 // may swap its two versions each time. For such an agent, the script applies the rule of steps.RollBack.
@@ -39,18 +37,6 @@ rolled_back && { echo "already rolled back (--forward undoes that)"; exit 0; }
 code=$?
 is_held && rm -f held
 exit $code`
-
-// RequireKnownPluginsScript precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
-// vendor's plugin that is not one of the words in $1.
-const RequireKnownPluginsScript = `known=$1; shift
-for file in "${FLEET_AGENTD%/*}"/fleet-probe-* "${FLEET_AGENTD%/*}"/fleet-service-*; do
-  [ -f "$file" ] && [ ! -L "$file" ] || continue
-  name=${file##*/fleet-}
-  case " $known " in *" $name "*) continue ;; esac
-  echo "the machine would lose the plugin $name; install it on your computer, or update with --remove-plugin $name" >&2
-  exit 9
-done
-`
 
 // AddSignersScript runs agentd with the keys in $1 as its standard input. The keys are passed as an argument because
 // fleet stores arguments but not input, and fleet order retry needs them. Exit code 2 means that the agent was rolled
@@ -77,14 +63,8 @@ func ShortenMaintenanceScript(argv []string) []string {
 		return call("", slices.Concat(args[1:], args[:1]))
 	case install.RemoveSignersOrder:
 		return call("signers rm", args[1:])
-	case UpdateScript:
+	case UpdateScript, InstalledUpdateScript:
 		return call("update", args)
-	case WatchedUpdateScript:
-		return call("update --stay-up", args)
-	case RequireKnownPluginsScript + UpdateScript:
-		return call("update", args[1:])
-	case RequireKnownPluginsScript + WatchedUpdateScript:
-		return call("update --stay-up", args[1:])
 	case install.SyncSignersOrder: // the pieces of the list end with an empty word, and the arguments of agentd follow
 		if i := slices.Index(args, ""); i >= 0 && i+1 < len(args) {
 			return call(args[i+1], nil)
