@@ -1,27 +1,20 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
-	"time"
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
-	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
@@ -32,9 +25,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
-	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/volatile"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -229,7 +220,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.installBundle(bundle, machine != ""); err != nil {
 		return err
 	}
-	if err := e.checkServiceManager(ctx, bundle.ArtifactID); err != nil {
+	if err := e.checkServiceManager(ctx, bundle); err != nil {
 		return err
 	}
 	if err := e.saveRelaySetting(); err != nil {
@@ -241,14 +232,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 
 	e.saveLoginEnvIfMissing(ctx)
-	if err := e.registerAndAwaitCheckIn(ctx); err != nil {
-		return err
-	}
-
-	if err := e.reconcileRunningVersion(ctx, bundle); err != nil {
-		return err
-	}
-	if err := e.switchServiceManager(ctx); err != nil {
+	if err := e.startBestVersion(ctx, bundle, before.runningArtifact); err != nil {
 		return err
 	}
 
@@ -387,120 +371,4 @@ func (e *enrollment) readGateToken() (*wire.CredentialGate, error) {
 	}
 
 	return &g, nil
-}
-
-// checkServiceManager returns an error if no service manager can run the agent. It uses the plugins that ship with
-// this program (version `id`), because the installed ones may be too old to support `register --check`.
-func (e *enrollment) checkServiceManager(ctx context.Context, id string) error {
-	out, said, err := e.runServiceRegister(ctx, filepath.Join(agentpath.VersionsDir, id), "--check")
-	if err == nil || ctx.Err() != nil {
-		e.relocateRuntimeDirIfNeeded(out)
-		return ctx.Err()
-	}
-	why, hint, _ := strings.Cut(said, "\n")
-	return fault.New(fault.Refused, "service_manager", "%s", cmp.Or(why, err.Error())).WithHint("%s", hint)
-}
-
-// relocateRuntimeDirIfNeeded chooses a runtime directory outside /run/user if the service is new and systemd will not manage it.
-// `checked` is the output of `register --check`.
-func (e *enrollment) relocateRuntimeDirIfNeeded(checked []byte) {
-	_, err := os.Stat(filepath.Join(e.dirs.Data, agentpath.ServiceFile))
-	if err == nil || e.globals.runtimeDir != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
-		return
-	}
-	var chosen wire.ServiceRegistration
-	if json.Unmarshal(checked, &chosen) == nil && chosen.Manager != "systemd" {
-		e.dirs = e.dirs.WithRuntimeOutsideRunUser(e.account.UID)
-	}
-}
-
-// runServiceRegister runs `fleet-plugins register` from the given version directory, and returns its standard output and
-// standard error.
-func (e *enrollment) runServiceRegister(ctx context.Context, version string, extraArgs ...string) (out []byte, stderrText string, err error) {
-	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, filepath.Join(e.dirs.Data, version, artifact.Plugins), append([]string{"register",
-		"--data", e.dirs.Data, "--runtime", e.dirs.Runtime, "--scope", e.serviceScope, "--manager", e.opts.serviceManager}, extraArgs...)...)
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = 10 * time.Second
-	err = cmd.Run()
-	return stdout.Bytes(), strings.TrimSpace(stderr.String()), err
-}
-
-// registerAndAwaitCheckIn registers the service and waits for the first check-in.
-func (e *enrollment) registerAndAwaitCheckIn(ctx context.Context) error {
-	out, said, err := e.runServiceRegister(ctx, agentpath.CurrentLink)
-	if err != nil {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		return fault.New(fault.Failure, "service_failed",
-			"the machine is admitted, but its service cannot be registered: %s", strings.TrimSpace(said+" "+err.Error())).
-			WithHint("run the same command again to finish; no second approval is needed")
-	}
-
-	var reg wire.ServiceRegistration
-	if err := json.Unmarshal(out, &reg); err != nil || reg.Schema != wire.SchemaRegistered {
-		return fmt.Errorf("cannot read the output of the service manager plugins: %.200q", out)
-	}
-
-	e.logoutBlocker = reg.StopsAtLogout
-	if b := reg.StopsAtLogout; b != nil && e.enableLingerWithSudo(ctx, false) {
-		e.logoutBlocker = nil
-		reg.Caveats = slices.DeleteFunc(reg.Caveats, func(caveat string) bool { return strings.HasPrefix(caveat, b.Detail) })
-	}
-
-	for _, w := range reg.Caveats {
-		e.Notef("%s", w)
-	}
-
-	if why := volatile.Reason(e.dirs.Data); why != "" {
-		e.Notef("warning: this installation will be lost at the next reboot: %s; %s", why, volatile.Remedy(e.dirs.Data))
-	}
-
-	e.resultDoc.ServiceManager = reg.Manager
-	if reg.LeftStopped || stopfile.StopLatch(e.dirs).IsSet() {
-		return fault.New(fault.Refused, "stopped", "the agent is installed but was not started, because a user stopped it").
-			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
-	}
-
-	return e.awaitFirstCheckIn(ctx)
-}
-
-// firstCheckInTimeout is how long an enrollment waits for the first accepted check-in.
-const firstCheckInTimeout = 45 * time.Second
-
-// awaitFirstCheckIn waits until the running agent reports an accepted check-in.
-func (e *enrollment) awaitFirstCheckIn(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
-	defer cancel()
-
-	agentd := newMintClient(e.dirs.Runtime)
-	var last error
-	delays := backoff.Delays{First: 50 * time.Millisecond, Limit: time.Second}
-	for {
-		var st wire.AgentStatus
-		err := agentd.call(ctx, "GET", wire.PathStatus, nil, &st)
-		switch {
-		case err != nil:
-			last = err
-		case st.CredentialState == wire.CredentialRevoked:
-			return fault.New(fault.Refused, wire.CodeRevoked, "the plane reports that this machine was deleted")
-		case st.Machine == e.resultDoc.MachineID && st.LastCheckIn != nil && st.LastCheckIn.OK:
-			return nil
-		case st.LastCheckIn != nil && st.LastCheckIn.Error != "":
-			last = errors.New(st.LastCheckIn.Error)
-		default:
-			last = errors.New("no check-in yet")
-		}
-
-		err = delays.Wait(ctx)
-		if errors.Is(err, context.DeadlineExceeded) {
-			return fault.New(fault.NotYet, "no_check", "the agent is running but has not checked in: %w", last).
-				WithHint("check that this machine can reach %s; agentd status shows details", e.planeURL)
-		}
-		if err != nil {
-			return err
-		}
-	}
 }

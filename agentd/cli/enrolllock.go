@@ -25,7 +25,7 @@ func lockForEnroll(ctx context.Context, data string) (*enrollLock, error) {
 // releaseDuring frees the shared lock while child() runs a program that takes this lock itself. The program must be the
 // holder, because it keeps running if this process is killed. Afterwards releaseDuring takes the lock again. It calls
 // waiting() if an install has got the lock in between.
-func (l *enrollLock) releaseDuring(ctx context.Context, child func() error, waiting func()) error {
+func (l *enrollLock) releaseDuring(ctx context.Context, waiting func(), child func() error) error {
 	if err := lock.Release(l.dataDir); err != nil {
 		return fmt.Errorf("cannot unlock the data directory: %w", err)
 	}
@@ -42,4 +42,8 @@ func (l *enrollLock) release() {
 	if l.holdsInstallLock {
 		lock.Release(l.dataDir) // if this fails, the lock ends with this process
 	}
+}
+
+func (e *enrollment) noteLockWait() {
+	e.Notef("waiting for another install for this account to finish")
 }

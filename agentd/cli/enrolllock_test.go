@@ -38,7 +38,7 @@ func TestEnrollLendsLockOnlyWhileChildRuns(t *testing.T) {
 		return nil
 	}
 
-	if err := l.releaseDuring(t.Context(), child, func() { t.Error("waiting for a child that has ended") }); err != nil {
+	if err := l.releaseDuring(t.Context(), func() { t.Error("waiting for a child that has ended") }, child); err != nil {
 		t.Fatal(err)
 	}
 	if installCanLock(t, data) {

@@ -8,12 +8,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/enroll"
-	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -90,12 +88,12 @@ func (e *enrollment) isBundleNewer(b *enroll.Bundle) bool {
 
 // updateIfOlder updates the installed agent if its service is registered and bundle b is newer.
 func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error {
-	if rec, _ := installation.ReadServiceRecord(e.dirs.Data); rec == nil || !e.isBundleNewer(b) {
+	if !e.isRegistered() || !e.isBundleNewer(b) {
 		return nil
 	}
 	err := e.updateToBundle(ctx, b)
 	if fault.CodeOf(err) == "stopped" && !stopfile.StopLatch(e.dirs).IsSet() {
-		return nil // the service is disabled: registerAndAwaitCheckIn enables it, and reconcileRunningVersion then updates it
+		return nil // the service is disabled: startBestVersion enables and updates it
 	}
 	return err
 }
@@ -124,33 +122,6 @@ func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 	return b.Install(e.dirs.Data, e.artifactSigners)
 }
 
-// reconcileRunningVersion handles a running agent whose version differs from b's. It either updates the agent or explains
-// why the agent keeps its version.
-func (e *enrollment) reconcileRunningVersion(ctx context.Context, b *enroll.Bundle) error {
-	var st wire.AgentStatus
-	if err := newMintClient(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil {
-		return err
-	}
-
-	if st.ArtifactHash == b.ArtifactID {
-		if servicestate.Read(e.dirs.Data).OutdatedWarning == nil {
-			return nil
-		}
-		return e.updateToBundle(ctx, b) // applies the service files
-	}
-
-	current := filepath.Join(e.dirs.Data, agentpath.CurrentLink)
-	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.
-	// Bundle.Install switches the symlink when it finds that the running version was altered or is no longer trusted.
-	if e.isBundleNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ArtifactID)) {
-		return e.updateToBundle(ctx, b)
-	}
-
-	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE",
-		e.installedContents(), artifact.ReadContents(b.Dir))
-	return nil
-}
-
 // updateToBundle switches the agent to the version in b, in the same way as `agentd update`.
 func (e *enrollment) updateToBundle(ctx context.Context, b *enroll.Bundle) error {
 	if err := b.CopyToVersionDir(e.dirs.Data); err != nil {
@@ -164,31 +135,10 @@ func (e *enrollment) updateToBundle(ctx context.Context, b *enroll.Bundle) error
 		return err
 	}
 
-	waiting := func() { e.Notef("waiting for another install for this account to finish") }
-	if err := e.lock.releaseDuring(ctx, switchVersion, waiting); err != nil {
+	if err := e.lock.releaseDuring(ctx, e.noteLockWait, switchVersion); err != nil {
 		return err
 	}
 
 	e.resultDoc.UpdatedToVersion = b.Version()
-	return nil
-}
-
-// switchServiceManager moves an installed agent to the service manager that --service-manager names.
-func (e *enrollment) switchServiceManager(ctx context.Context) error {
-	want := e.opts.serviceManager
-	if want == "" || want == "auto" || want == e.resultDoc.ServiceManager {
-		return nil
-	}
-
-	change := func() error {
-		_, err := runMaintenanceHelperIn(ctx, e.Call, e.dirs, filepath.Join(e.dirs.Data, agentpath.CurrentLink), "switch-manager", want)
-		return err
-	}
-
-	if err := e.lock.releaseDuring(ctx, change, func() {}); err != nil {
-		return err
-	}
-
-	e.resultDoc.ServiceManager = want
 	return nil
 }

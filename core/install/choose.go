@@ -30,7 +30,7 @@ func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVer
 		return err
 	}
 
-	op.targetVersionID = op.artifact.ID
+	op.activation = steps.Activation{Runner: op.runner, Inst: inst, TargetVersion: op.artifact.ID}
 	full := artifact.CheckSpace(inst.Facts.ExistingBaseDir, inst.Facts.FreeKiB, inst.Facts.FreeInodes)
 	if full == nil {
 		return nil

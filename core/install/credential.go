@@ -34,7 +34,7 @@ func (op *installer) deliverCredentialAndProxy(ctx context.Context) (bool, strin
 	}
 
 	args, in := op.opts.Proxy.AgentdArgs()
-	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.targetVersionID}, args...), Body: `
+	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.activation.TargetVersion}, args...), Body: `
 data=$1 version=$2
 shift 2
 export ` + proxy.InstallingEnvVar + `=1
@@ -81,7 +81,7 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 	}
 
 	_, err = op.inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{
-		Args:      []string{op.inst.Dirs.Data, op.targetVersionID, fmt.Sprint(op.opts.MoveFromOtherPlane)},
+		Args:      []string{op.inst.Dirs.Data, op.activation.TargetVersion, fmt.Sprint(op.opts.MoveFromOtherPlane)},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`,
@@ -105,7 +105,7 @@ func (op *installer) repairPlaneURLAndRoots(ctx context.Context) (note string, e
 	}
 
 	res, err := op.inst.RemoteShell.RunScript(ctx, hostshell.Script{
-		Args:      []string{op.inst.Dirs.Data, op.targetVersionID},
+		Args:      []string{op.inst.Dirs.Data, op.activation.TargetVersion},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential repoint --data "$1"`,
@@ -128,7 +128,7 @@ func (op *installer) repairPlaneURLAndRoots(ctx context.Context) (note string, e
 // error.
 func (op *installer) saveLoginEnvironment(ctx context.Context) (note string, err error) {
 	res, err := op.inst.RemoteShell.RunScript(ctx, hostshell.Script{
-		Args: []string{op.inst.Dirs.Data, op.targetVersionID},
+		Args: []string{op.inst.Dirs.Data, op.activation.TargetVersion},
 		Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`,
 	})
 	if err != nil || ssh.AgentdLoginError(res) == nil {

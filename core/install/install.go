@@ -28,9 +28,9 @@ type installer struct {
 	conn   *ownedSSH
 
 	// Set by "platform".
-	inst            *steps.Installation
-	artifact        *artifact.Artifact
-	targetVersionID string // the version that agentd should run; the old one if the update is deferred (R4)
+	inst       *steps.Installation
+	artifact   *artifact.Artifact
+	activation steps.Activation
 	// artifactChoiceNote is the value of wire.InstallArtifact.Note.
 	artifactChoiceNote string
 
@@ -38,10 +38,6 @@ type installer struct {
 	admission     wire.AdmitAnswer
 	newCredential secret.Text // the new credential; empty if the machine keeps its own
 	oldPlaneURL   string      // the old plane's URL if --replace moves the machine; otherwise ""
-
-	// Set by "verify".
-	needsTrial        bool   // the new version gets a trial run before it becomes current
-	rollbackVersionID string // the version to roll back to, or ""
 
 	// Set by "first-check".
 	blockers []wire.Blocker // from the agent itself, because the plane's can be outdated; nil if it was not asked
@@ -100,12 +96,8 @@ func (op *installer) cleanUpAfterFailure(ctx context.Context, step string, err e
 		err = fault.Of(err).WithHint("%s", fapolicyd.AllowDirHint(op.inst.Dirs.Data))
 	}
 
-	// If this install replaced a working version, roll back to it. Do not roll back on fault.Refused,
-	// which does not indicate that the new version is broken.
-	started := step == "service" || step == "first-check"
-	if started && fault.Of(err).ExitStatus != fault.Refused {
-		change := steps.VersionChange{Runner: op.runner, Inst: op.inst, FallbackVersion: op.rollbackVersionID, TargetVersion: op.artifact.ID}
-		err = change.Undo(ctx, err)
+	if step == "service" || step == "first-check" {
+		err = op.activation.Undo(ctx, err)
 	}
 
 	return op.cleanUpFailedAdmission(ctx, op.withMoveBackHint(err))
@@ -118,7 +110,7 @@ func (op *installer) upload(ctx context.Context) (bool, string, error) {
 }
 
 // unpackAndVerify unpacks the archive, and has the machine hash every file before the directory gets its final name
-// (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
+// (R3).
 func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) {
 	var err error
 	if op.runner.Result.Artifact.Sent {
@@ -134,52 +126,23 @@ func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) 
 		return !op.runner.Result.Artifact.Sent, "", nil
 	}
 
-	if op.inst.DiskState.CurrentVersion != "" {
-		err := op.inst.RequireIdle(ctx)
-		if steps.HasCode(err, wire.CodeDeferred) {
-			return true, op.deferVersionSwitch(fault.Of(err)), nil
-		}
-		op.needsTrial = err == nil && !op.inst.DiskState.HasStopLatch
+	if err := op.activation.SelectVersion(ctx); err != nil {
+		return false, "", err
 	}
-
-	op.rollbackVersionID = op.inst.DiskState.CurrentVersion
-	if !op.needsTrial {
-		if err := op.inst.SetCurrentVersion(ctx, op.artifact.ID); err != nil {
-			return false, "", err
-		}
+	if op.activation.Deferral != nil {
+		return true, op.describeDeferral(), nil
 	}
-
 	return false, "signed by " + op.artifact.SignedBy, nil
 }
 
-// deferVersionSwitch keeps the former version running, and returns a message that tells the
-// person why.
-func (op *installer) deferVersionSwitch(why *fault.Error) string {
-	op.targetVersionID = op.inst.DiskState.CurrentVersion
-	op.rollbackVersionID = ""
-	op.needsTrial = false
-	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, op.artifact.Manifest.Version)
+func (op *installer) describeDeferral() string {
+	return fmt.Sprintf("%s; run fleet update to install version %s", op.activation.Deferral.Msg, op.artifact.Manifest.Version)
 }
 
-// awaitCheckInAndCommit waits until the plane has confirmed agentd's machine record.
 func (op *installer) awaitCheckInAndCommit(ctx context.Context) (bool, string, error) {
-	id, err := op.inst.AwaitCheckIn(ctx, time.Time{})
+	id, err := op.activation.AwaitCheckInAndCommit(ctx)
 	if err != nil {
 		return false, "", err
-	}
-
-	// Even without a trial, the check-in can come from the former version, if the guard has returned to it.
-	if op.needsTrial || op.rollbackVersionID != "" {
-		if err := op.inst.CommitTrial(ctx, op.targetVersionID); err != nil {
-			return false, "", err
-		}
-	}
-
-	if op.needsTrial {
-		op.inst.SetSkippedVersion(ctx, "")
-	}
-	if op.rollbackVersionID != "" {
-		op.inst.PruneVersions(ctx)
 	}
 
 	op.blockers = op.inst.BlockersIfBackgrounded(ctx)
@@ -225,7 +188,7 @@ func (op *installer) verifyIdentityAndLink(ctx context.Context) (bool, string, e
 		detail += fmt.Sprintf("; the link now points to %s instead of %s", op.opts.Host, was.Host)
 	}
 
-	l := newLink(op.inst, row, op.targetVersionID)
+	l := newLink(op.inst, row, op.activation.TargetVersion)
 	l.Audience = id.OrderAudience
 	return false, detail, op.env.Links.Save(ctx, l)
 }

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -40,15 +41,18 @@ func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 		inst := new(steps.Deps).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.ScopeUser, agentpath.Dirs{})
 		inst.DiskState.CurrentVersion = "old"
 		op := &installer{
-			runner:          &steps.StepRunner{Result: &wire.InstallResult{Artifact: &wire.InstallArtifact{}}},
-			inst:            inst,
-			artifact:        &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
-			targetVersionID: "new",
+			runner:     &steps.StepRunner{Result: &wire.InstallResult{Artifact: &wire.InstallArtifact{}}},
+			inst:       inst,
+			artifact:   &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
+			activation: steps.Activation{Inst: inst, TargetVersion: "new"},
 		}
 
 		skipped, detail, err := op.unpackAndVerify(t.Context())
-		if !skipped || err != nil || op.targetVersionID != "old" || op.needsTrial || op.rollbackVersionID != "" || !strings.Contains(detail, what) {
-			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.targetVersionID)
+		if !skipped || err != nil || op.activation.TargetVersion != "old" || !strings.Contains(detail, what) {
+			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.activation.TargetVersion)
+		}
+		if failure := errors.New("no check-in"); op.activation.Undo(t.Context(), failure) != failure {
+			t.Errorf("%s: a later failure rolls back although the version has not changed", what)
 		}
 	}
 }

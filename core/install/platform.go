@@ -91,7 +91,7 @@ func (op *installer) preparePlatform(ctx context.Context) (bool, string, error) 
 	if err := op.chooseArtifact(ctx, current); err != nil {
 		return false, "", err
 	}
-	if err := op.chooseServiceManager(ctx); err != nil {
+	if err := op.inst.ChooseAndCheckManager(ctx, op.opts.ServiceManager); err != nil {
 		return false, "", err
 	}
 	if err := op.createLockedDataDir(ctx); err != nil {
@@ -153,28 +153,6 @@ func (op *installer) chooseAndCheckScope(ctx context.Context, host *installation
 	}
 
 	return op.env.NewInstallation(op.conn, host.facts, scope, dirs), nil
-}
-
-// chooseServiceManager starts the service manager's plugin. For a new service, it checks that the files can be written.
-func (op *installer) chooseServiceManager(ctx context.Context) (err error) {
-	inst := op.inst
-	if inst.ServiceRecord, err = inst.ReadServiceRecord(ctx); err != nil {
-		return err
-	}
-
-	if err := inst.ChooseAndLaunchManager(ctx, op.opts.ServiceManager); err != nil {
-		return err
-	}
-	if inst.ServiceRecord != nil {
-		return nil
-	}
-
-	details := inst.AgentService().Spec.Details
-	if err := checkSystemServiceWritable(ctx, op.conn.Conn, inst.RemoteShell, inst.ManagerPlugin, inst.Dirs, details); err != nil {
-		return err
-	}
-
-	return checkUserServiceWritable(ctx, op.conn.Conn, inst.RemoteShell, inst.ManagerPlugin, inst.Dirs, details)
 }
 
 // createLockedDataDir creates the data directory, locks it and reads its state. It does not wait for the lock.

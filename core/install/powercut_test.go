@@ -40,10 +40,7 @@ func TestServiceStepFlushesEvenIfItFails(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 
-		op := &installer{}
-		op.env = &Env{}
-		op.inst = inst
-		if _, _, err := op.installService(t.Context()); !errors.Is(err, os.ErrPermission) {
+		if _, err := (&steps.Activation{Inst: inst}).StartService(t.Context()); !errors.Is(err, os.ErrPermission) {
 			t.Fatalf("got %v, want the error of the service manager", err)
 		}
 		disk.Require(dir + "/unit")

@@ -79,7 +79,7 @@ func (op *installer) installTeamSigners(ctx context.Context, list signerfile.Tea
 
 	list.ReplaceOtherChain = true // the signers of a former team have just been replaced
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
-	res, err := op.inst.RemoteShell.RunScript(ctx, withSecretStdin(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.targetVersionID},
+	res, err := op.inst.RemoteShell.RunScript(ctx, withSecretStdin(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.activation.TargetVersion},
 		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))
 	if err != nil || res.ExitCode == 0 || res.ExitCode == fault.Usage {
 		return note, err
@@ -130,7 +130,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 	}
 
 	// This also makes a running agent report the change. An older agent lacks the command.
-	res, err := op.inst.RemoteShell.RunScript(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.targetVersionID},
+	res, err := op.inst.RemoteShell.RunScript(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.activation.TargetVersion},
 		Body: `exec "$1/versions/$2/agentd" signers report --data "$1"`})
 	if err != nil {
 		return "", err

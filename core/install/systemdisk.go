@@ -2,14 +2,12 @@ package install
 
 import (
 	"context"
-	"path"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/plugins/sdk"
 )
 
 // useSystemDirDiskFacts replaces the disk details in f, which describe the home directory, with those of the
@@ -29,8 +27,6 @@ func useSystemDirDiskFacts(ctx context.Context, conn *ssh.Conn, f *hostshell.Fac
 
 const execMount = `d=/var/lib/fleet-agent; mkdir -p $d && { grep -q "^$d " /etc/fstab || echo "$d $d none bind,exec,nosuid,nofail 0 0" >>/etc/fstab; } && mount $d`
 
-const ownAccountHint = "use --scope user, without --sudo, for an agent in your own account"
-
 // checkSystemMountFlags returns an error if the disk is mounted read-only or noexec. Call useSystemDirDiskFacts first.
 func checkSystemMountFlags(f *hostshell.Facts) error {
 	hint := "mount a file system with the options rw and exec at /var/lib/fleet-agent"
@@ -38,42 +34,12 @@ func checkSystemMountFlags(f *hostshell.Facts) error {
 		hint += ", as root with:\n" + execMount
 	}
 
-	hint += "\nor " + ownAccountHint
+	hint += "\nor " + steps.OwnAccountHint
 	switch {
 	case f.BaseUnwritable:
 		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.ExistingBaseDir).WithHint("%s", hint)
 	case f.BaseNoExec:
 		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.ExistingBaseDir).WithHint("%s", hint)
-	}
-
-	return nil
-}
-
-// checkSystemServiceWritable returns an error if root cannot write the system-scope service files. It changes nothing,
-// so it may run before the host key is confirmed (R2).
-func checkSystemServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.ManagerPlugin,
-	dirs agentpath.Dirs, details map[string]string) error {
-	facts, err := h.Facts(ctx)
-	if err != nil || h.Scope != sdk.ScopeSystem {
-		return err
-	}
-
-	spec := osservice.AgentSpec(dirs, agentpath.ScopeSystem, facts.User)
-	spec.Details = details
-	rendered, err := m.Render(ctx, facts, spec)
-	if err != nil {
-		return err
-	}
-
-	for _, f := range rendered.Files {
-		disk, err := conn.CollectFacts(ctx, hostshell.BaseDirForRoot(path.Dir(f.Path)))
-		if err != nil {
-			return err
-		}
-		if disk.BaseUnwritable {
-			return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s is read-only", disk.ExistingBaseDir).
-				WithHint(ownAccountHint)
-		}
 	}
 
 	return nil

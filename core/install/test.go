@@ -237,7 +237,7 @@ func (t *hostTester) testSFTP(ctx context.Context, conn *ssh.Conn) {
 
 func (t *hostTester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, facts *hostshell.Facts, dirs agentpath.Dirs) {
 	best, scope := 0, string(h.Scope)
-	var unwritable error // the result of checkUserServiceWritable for the best service manager
+	var unwritable error // the result of steps.CheckServiceWritable for the best service manager
 	managers := t.ListManagers(facts.GOOS, facts.GOARCH)
 	why := managers.RefusedWithReasons
 
@@ -261,10 +261,8 @@ func (t *hostTester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h 
 			why = append(why, name+": "+osservice.UnusableReason(d, scope))
 		default:
 			if d.Score > best {
-				best, unwritable = d.Score, checkUserServiceWritable(ctx, conn, h, m, dirs, d.Details)
-				if unwritable == nil {
-					unwritable = checkSystemServiceWritable(ctx, conn, h, m, dirs, d.Details)
-				}
+				best = d.Score
+				unwritable = steps.CheckServiceWritable(ctx, conn, h, m, dirs, d.Details)
 			}
 			t.addStep("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
 			if d.Linger && scope == agentpath.ScopeUser {

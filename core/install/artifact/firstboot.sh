@@ -177,7 +177,7 @@ add_agent_service() {
 # check_tools fails while a person still builds the image, and not at the first boot of a copy.
 check_tools() {
   missing=
-  for tool in cat chmod cmp cp cut grep head id ln mkdir mv readlink rm rmdir sleep sync tr wc; do
+  for tool in cat chmod cmp cp cut dirname grep head id ln mkdir mv readlink rm rmdir sleep sync tr wc; do
     command -v "$tool" >/dev/null || missing="$missing $tool"
   done
   [ -z "$missing" ] || fail 9 "--at-boot needs programs that this system lacks:$missing"

@@ -83,8 +83,10 @@ func (s *Service) writeFiles(ctx context.Context, files []sdk.File, registered b
 		}
 
 		wrote, err := s.WriteFile(ctx, f)
-		if err != nil {
-			return changed, kept, err
+		if err != nil { // a disk image can have the right file in a read-only /etc
+			if have, _ := ReadServiceFile(ctx, s.Host, f); !bytes.Equal(have, f.Content) {
+				return changed, kept, err
+			}
 		}
 		changed = changed || wrote
 	}

@@ -1,13 +1,16 @@
 package osservice
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -64,6 +67,9 @@ func writeImageServiceFiles(ctx context.Context, m sdk.ServiceManager) error {
 
 // JoinVerb is the argument that makes fleet-plugins run FirstBootServiceMain.
 const JoinVerb = "join-service"
+
+// registerTimeout limits a change to a service of a disk image.
+const registerTimeout = 3 * time.Minute
 
 // FirstBootServiceMain manages the first-boot service of a disk image through a vendor's plugin, and returns an exit code. The
 // arguments are an action (add, start or remove), the plugin's name and directory, and the directory of firstboot.sh.
@@ -149,4 +155,34 @@ func checkRemovable(files []sdk.File) error {
 		}
 	}
 	return nil
+}
+
+// replaceFileIfChanged replaces a file atomically.
+func replaceFileIfChanged(_ context.Context, f sdk.File) (changed bool, err error) {
+	if f.Owner == "root" && os.Geteuid() != 0 {
+		return false, fmt.Errorf("only root can write %s; run this command as root", f.Path)
+	}
+
+	if have, err := os.ReadFile(f.Path); err == nil && bytes.Equal(have, f.Content) {
+		return false, nil
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, fmt.Errorf("cannot read the service file: %w", err)
+	}
+
+	if err := os.MkdirAll(filepath.Dir(f.Path), 0o755); err != nil {
+		return false, fmt.Errorf("cannot create the directory for the service file: %w", err)
+	}
+	if err := durable.WriteFile(f.Path, f.Content, f.Mode); err != nil {
+		return false, fmt.Errorf("cannot write the service file: %w", err)
+	}
+
+	return true, nil
+}
+
+// nearestExistingPath returns the path if it exists, and otherwise its nearest parent that exists.
+func nearestExistingPath(path string) string {
+	if _, err := os.Lstat(path); err == nil || path == filepath.Dir(path) {
+		return path
+	}
+	return nearestExistingPath(filepath.Dir(path))
 }

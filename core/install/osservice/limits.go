@@ -62,19 +62,6 @@ func LimitsDropIn(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) (f s
 	return f, strings.HasSuffix(out, "exists\n"), nil
 }
 
-// addLimitsIfMissing writes the drop-in, but never changes one, because a join script can also run from a boot service or
-// cron, whose limits are not a login's.
-func (s *Service) addLimitsIfMissing(ctx context.Context, rec *wire.ServiceRecord) error {
-	dropIn, exists, err := LimitsDropIn(ctx, s.Host, rec)
-	if exists || dropIn.Content == nil {
-		return err
-	}
-	if _, err := s.WriteFile(ctx, dropIn); err != nil {
-		return err
-	}
-	return s.Manager.Reload(ctx, s.Host, s.Spec)
-}
-
 // raisedLimitSettings returns a systemd unit setting for each hard limit that is higher for the login than for a system
 // service. The soft limit keeps its default. `out` is the output of limitsScript.
 func raisedLimitSettings(out string) (settings string) {

@@ -177,9 +177,9 @@ func (inst *Installation) CredentialLostError() error {
 // restartTimeout is how long the installer waits for agentd to restart as another version.
 const restartTimeout = 15 * time.Second
 
-// RestartAgent restarts agentd as the current version. If agentd cannot do that itself,
+// restartAgent restarts agentd as the current version. If agentd cannot do that itself,
 // the service manager restarts it.
-func (inst *Installation) RestartAgent(ctx context.Context, s *osservice.Service) error {
+func (inst *Installation) restartAgent(ctx context.Context, s *osservice.Service) error {
 	err := inst.restartAndWait(ctx, requestRestart)
 	if err == nil || ctx.Err() != nil {
 		return err

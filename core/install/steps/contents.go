@@ -63,16 +63,6 @@ func (inst *Installation) IntactArtifact(ctx context.Context, s StoredVersion) (
 	return art, nil
 }
 
-// CheckPluginsKept returns an error if a change to next would remove or downgrade a plugin without permission (R4). The
-// caller holds the lock.
-func (inst *Installation) CheckPluginsKept(ctx context.Context, next artifact.Contents, allowed artifact.AllowedPluginLosses) error {
-	current, err := inst.ReadCurrentVersion(ctx)
-	if err != nil {
-		return err
-	}
-	return current.CheckPluginsKept(next, inst.ManagerName(), allowed)
-}
-
 // describeArtifact returns an artifact's part of the result document.
 func describeArtifact(art *artifact.Artifact) *wire.InstallArtifact {
 	return &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID, Plugins: art.VendorPlugins}

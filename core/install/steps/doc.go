@@ -1,5 +1,6 @@
 // Package steps reads and changes an installation of agentd with shell scripts. A workstation runs these steps over SSH
-// (see package install, which also says why each of them can be repeated). A machine runs them on itself (see LocalMaintainer).
+// (see package install, which also says why each of them can be repeated). An order and a join run them on the machine
+// (see LocalMaintainer).
 //
 // The state of a command has three parts. Each part knows only those before it:
 //
@@ -28,7 +29,7 @@
 //
 // # Which plugin runs
 //
-// A rollback uses the machine's earlier plugin, and the workstation's if that fails. A system service under a non-root
+// A rollback uses the machine's earlier plugin, and the installer's if that fails. Over SSH, a system service under a non-root
 // account is always rolled back with the workstation's.
 //
 // fleet uninstall needs the machine's service manager plugin. If the workstation does not have it, fleet uses the

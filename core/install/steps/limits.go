@@ -8,14 +8,25 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// UpdateLimitsDropIn writes or removes a registered service's osservice.LimitsDropIn. It reports whether that has changed.
-func (inst *Installation) UpdateLimitsDropIn(ctx context.Context, s *osservice.Service) (changed bool, err error) {
+// updateLimitsDropIn writes or removes a registered service's osservice.LimitsDropIn. It reports whether that has changed.
+//
+// A join script can also run from a boot service or cron, whose limits are not a login's. It therefore only gives a stopped
+// service its first drop-in.
+func (inst *Installation) updateLimitsDropIn(ctx context.Context, s *osservice.Service, running bool) (changed bool, err error) {
 	dropIn, exists, err := osservice.LimitsDropIn(ctx, inst.RemoteShell, inst.ServiceRecord)
+	if inst.isLocal() && (exists || running) {
+		return false, nil
+	}
+
 	if dropIn.Content != nil {
 		changed, err = inst.writeServiceFile(ctx, dropIn)
 	} else if exists {
 		changed = true
 		err = inst.removeLimitsDropIn(ctx)
+	}
+	if err != nil && inst.isLocal() { // a disk image can have a read-only /etc
+		inst.deps.warn("sessions may get lower resource limits than a login: %v", err)
+		return false, nil
 	}
 	if err != nil || !changed {
 		return false, err

@@ -11,6 +11,18 @@ import (
 // UserScopeHint is the hint for a machine without a usable service manager.
 const UserScopeHint = "use --scope user, which needs no service manager"
 
+// ChooseAndCheckManager reads the service record, and calls ChooseAndLaunchManager. For a new service, it checks that the files
+// can be written.
+func (inst *Installation) ChooseAndCheckManager(ctx context.Context, want string) (err error) {
+	if inst.ServiceRecord, err = inst.ReadServiceRecord(ctx); err != nil {
+		return err
+	}
+	if err := inst.ChooseAndLaunchManager(ctx, want); err != nil || inst.ServiceRecord != nil {
+		return err
+	}
+	return CheckServiceWritable(ctx, inst.Conn, inst.RemoteShell, inst.ManagerPlugin, inst.Dirs, inst.AgentService().Spec.Details)
+}
+
 // ChooseAndLaunchManager selects and starts a service-manager plugin. It uses the plugin named by `want`. If that is ""
 // or "auto", it uses the plugin in the service record, or else the one with the best score on this machine.
 func (inst *Installation) ChooseAndLaunchManager(ctx context.Context, want string) (err error) {
@@ -43,6 +55,10 @@ func (inst *Installation) ChooseAndLaunchManager(ctx context.Context, want strin
 		Warnf:               inst.deps.warn,
 		HostFor:             func(d sdk.Description) sdk.Host { return inst.RemoteShell.ForPlugin(d) },
 		NoSystemManagerHint: UserScopeHint,
+	}
+
+	if inst.isLocal() { // a join has no --scope: the account determines it
+		launcher.NoSystemManagerHint = "run the bundle or agentd enroll as a non-root account, so that the agent does not need a service manager"
 	}
 
 	manager, detected, err := launcher.LaunchBest(ctx, managers, inst.Scope)
@@ -117,7 +133,7 @@ func (inst *Installation) writeServiceFile(ctx context.Context, f sdk.File) (cha
 
 func (inst *Installation) serviceFor(m osservice.ManagerPlugin) *osservice.Service {
 	s := &osservice.Service{Manager: m, Host: inst.RemoteShell.ForPlugin(m.Description()), Spec: inst.serviceSpec(), WriteFile: inst.writeServiceFile}
-	if inst.Facts.UID != 0 {
+	if inst.Facts.UID != 0 && !inst.isLocal() { // agentd enroll runs sudo itself
 		s.TrySudo = func(ctx context.Context) (_ bool, err error) {
 			inst.Facts.HasPasswordlessSudo, err = inst.Conn.HasPasswordlessSudo(ctx)
 			return inst.Facts.HasPasswordlessSudo, err

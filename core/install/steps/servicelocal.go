@@ -195,17 +195,8 @@ func (s LocalServiceStep) ApplyPendingFiles(ctx context.Context) (ServiceOutcome
 	return outcome, errors.Join(failure, err)
 }
 
-// SwitchManager moves the agent to another service manager.
-func (l LocalMaintainer) SwitchManager(ctx context.Context, name string) error {
-	inst, err := l.findAndLock(ctx, l.newStepRunner(), (*Installation).LockAndLoad)
-	if err != nil {
-		return err
-	}
-	return inst.SwitchManager(ctx, inst.DiskState.CurrentVersion, name)
-}
-
-// SwitchManager moves the agent to another service manager, whose plugin is in the given version.
-func (inst *Installation) SwitchManager(ctx context.Context, version, name string) error {
+// switchManager moves the agent to another service manager, whose plugin is in the given version.
+func (inst *Installation) switchManager(ctx context.Context, version, name string) error {
 	outcome, err := inst.ApplyServiceFiles(ctx, ServiceRequest{VersionID: version, SwitchToManager: name}, "")
 	if err != nil || outcome.Applied {
 		return err

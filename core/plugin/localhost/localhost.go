@@ -146,7 +146,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 		cmd.Dir = h.FakeRoot
 	}
 
-	cmd.Env = h.minimalEnv()
+	cmd.Env = h.MinimalEnv()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
@@ -196,8 +196,8 @@ func (h *Host) lookPath(name string) (string, error) {
 	return "", fmt.Errorf("no program %s: %w", name, fs.ErrNotExist)
 }
 
-// minimalEnv returns a minimal environment, with this process's PATH and LC_ALL=C.
-func (h *Host) minimalEnv() []string {
+// MinimalEnv returns a minimal environment, with this process's PATH and LC_ALL=C.
+func (h *Host) MinimalEnv() []string {
 	env := []string{"HOME=" + h.HostFacts.Home, "USER=" + h.HostFacts.User, "LOGNAME=" + h.HostFacts.User, "LC_ALL=C"}
 	p := h.PathEnvOverride
 	if p == "" {

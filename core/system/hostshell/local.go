@@ -19,14 +19,19 @@ type Runner interface {
 
 // Local runs scripts on this computer, without SSH. A machine without SSH access updates itself
 // with Local, and so uses the same scripts as every other machine.
-type Local struct{}
+type Local struct {
+	Env []string // as in exec.Cmd
+}
+
+func (Local) isLocal() {}
 
 // Run runs a script. A nonzero exit status is a result, not an error.
-func (Local) Run(ctx context.Context, s Script) (*Result, error) {
+func (l Local) Run(ctx context.Context, s Script) (*Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.Timeout, DefaultTimeout))
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", SignalTraps + s.Body, "sh"}, s.Args...)...)
+	cmd.Env = l.Env
 	cmd.Dir = "/" // an uninstall can remove the working directory of this process
 	if cmd.Stdin = s.Stdin; s.Stdin == nil {
 		cmd.Stdin = bytes.NewReader(s.InlineStdin)

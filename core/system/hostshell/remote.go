@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -228,6 +229,10 @@ func pathError(r *Result, p string) error {
 
 // Stat implements sdk.Host.
 func (h *PluginHost) Stat(ctx context.Context, p string) (sdk.FileInfo, error) {
+	if _, ok := h.runner.(interface{ isLocal() }); ok { // a small device may have no stat program
+		return new(localhost.Host).Stat(ctx, p)
+	}
+
 	r, err := h.run(ctx, Script{Args: []string{p},
 		Body: `[ -e "$1" ] || [ -L "$1" ] || exit 94
 case $(uname -s) in Darwin) exec stat -f '%Xp %z %u %m' -- "$1";; *) exec stat -c '%f %s %u %Y' -- "$1";; esac`})
