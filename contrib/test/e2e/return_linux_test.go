@@ -195,7 +195,7 @@ func TestVersionThatStopsAnsweringLeavesWarning(t *testing.T) { // R4
 	w.showsSoon("with a failed version")
 }
 
-// The released agent has no --stay-up, so the version that it installs watches itself.
+// The released agent has no --stay-up, but the arriving version runs the update.
 func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
 	t.Parallel()
 	w := newWorld(t)
@@ -206,7 +206,6 @@ func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
 
 	bad := w.repacked("900.0.0")
 	for _, name := range names {
-		// An earlier crash could fail the released agent's own update, which would show nothing about the watch.
 		w.signalVersion(h, name, bad, "ABRT", "pgrep -u "+name+" -ax agentd | grep -q -e --stay-up")
 	}
 
@@ -215,5 +214,5 @@ func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
 	w.sh(h, "root", "systemctl disable --now ssh")
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	w.with(bad, func() { w.fails(3, "1 failed, 1 not begun", "update", "--all", "--or-order", "--canary", "1") })
-	w.signalledAccount(h)
+	w.runs(w.signalledAccount(h), released.Third.Version)
 }
