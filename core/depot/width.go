@@ -43,7 +43,7 @@ func initialWidth(objects int) int {
 	switch {
 	case objects < maxParallelPieces: // narrowing would waste too large a share of its bytes
 		return 1
-	case objects < 4*MaxWidth:
+	case objects < 2*MaxWidth:
 		return maxParallelPieces
 	}
 	return MaxWidth
