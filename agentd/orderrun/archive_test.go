@@ -49,7 +49,7 @@ func offerOf(t *testing.T, text string) (*depot.Client, *depot.ArchiveOffer) {
 	d.server = httptest.NewTLSServer(d)
 	t.Cleanup(d.server.Close)
 
-	files, err := depot.UploadOrderFiles(t.Context(), d, depot.Route{}, strings.NewReader(text), false)
+	files, err := depot.UploadOrderFiles(t.Context(), d, depot.Route{}, strings.NewReader(text), false, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,6 +28,14 @@ func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
 	return b.Download(ctx, PathObjects+o.Name())
 }
 
+// Connect opens a connection for later requests, by asking for an object that does not exist.
+func (b BuiltIn) Connect(ctx context.Context) error {
+	if _, err := b.Get(ctx, Object{Slot: RandomSlot(), Stream: StreamOutput}); !errors.Is(err, ErrObjectNotFound) {
+		return err
+	}
+	return nil
+}
+
 // Locate implements Storage.
 func (b BuiltIn) Locate(o Object) (*Client, string, error) {
 	return b.Client, PathObjects + o.Name(), nil
@@ -46,7 +54,7 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Reser
 	if need.SigningNeedsTouch {
 		probeCtx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 		defer cancel()
-		if _, err := b.Get(probeCtx, Object{Slot: RandomSlot(), Stream: StreamOutput}); err != nil && !errors.Is(err, ErrObjectNotFound) {
+		if err := b.Connect(probeCtx); err != nil {
 			return SignedReservation{}, err
 		}
 	}

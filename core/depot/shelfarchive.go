@@ -48,7 +48,7 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 	put := func(_ context.Context, o Object, data []byte) error { // a cancelled upload could arrive after the caller's cleanup
 		return shelf.Put(ctx, reservation, k.objectName(o.SequenceNumber), data, time.Time{})
 	}
-	k.ObjectMACs, k.StoredBytes, err = sendPieces(ctx, archive, &k.OrderFiles, readers, maxParallelPieces, put)
+	k.ObjectMACs, k.StoredBytes, err = sendPieces(ctx, reservation, archive, &k.OrderFiles, readers, maxParallelPieces, put)
 	return k, err
 }
 

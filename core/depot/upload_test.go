@@ -60,7 +60,7 @@ func TestUnreadableArchiveCancelsUploads(t *testing.T) {
 	defer cancel()
 
 	archive := io.MultiReader(bytes.NewReader(make([]byte, FilesPieceBytes)), iotest.ErrReader(io.ErrClosedPipe))
-	_, err := UploadOrderFiles(ctx, openReservation{server: server}, Route{}, archive, false)
+	_, err := UploadOrderFiles(ctx, openReservation{server: server}, Route{}, archive, false, nil)
 	if !errors.Is(err, io.ErrClosedPipe) || ctx.Err() != nil {
 		t.Errorf("got %v (context: %v), want the read error before the deadline", err, ctx.Err())
 	}
@@ -98,7 +98,7 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 		}
 	}))
 
-	_, err := UploadOrderFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPieceBytes)), false)
+	_, err := UploadOrderFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPieceBytes)), false, nil)
 	server.Close()
 	if err != nil || questions != 0 || most != maxParallelPieces {
 		t.Errorf("%d extra round trips, %d uploads at once, error %v; want 0 and %d", questions, most, err, maxParallelPieces)

@@ -108,7 +108,7 @@ func (c *downloaders) upload(ctx context.Context, sign func([]byte) ([]byte, err
 	if err != nil {
 		return err
 	}
-	c.files, err = depot.UploadOrderFiles(ctx, reservation, depot.Route{}, io.LimitReader(rand.Reader, deviceArchiveBytes), false)
+	c.files, err = depot.UploadOrderFiles(ctx, reservation, depot.Route{}, io.LimitReader(rand.Reader, deviceArchiveBytes), false, nil)
 	return err
 }
 

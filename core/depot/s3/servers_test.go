@@ -156,7 +156,7 @@ func (s *server) check(want UploadMethod, others ...UploadMethod) {
 func (s *server) carriesFiles(b *Bucket, reserved depot.Reservation) {
 	t := s.t
 	archive := make([]byte, 2*depot.FilesPieceBytes+1)
-	files, err := depot.UploadOrderFiles(t.Context(), reserved, depot.Route{}, bytes.NewReader(archive), false)
+	files, err := depot.UploadOrderFiles(t.Context(), reserved, depot.Route{}, bytes.NewReader(archive), false, nil)
 	must(t, err)
 
 	dir, ignore := t.TempDir(), func(wire.OrderDownload) {}

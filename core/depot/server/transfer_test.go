@@ -38,7 +38,7 @@ func (f *fixture) behindLink(faults badlink.Faults) *badlink.Link {
 }
 
 func (f *fixture) send(archive []byte) *wire.OrderFiles {
-	files, err := depot.UploadOrderFiles(f.t.Context(), f.reservation(depot.MaxStoredArchiveBytes), depot.Route{}, bytes.NewReader(archive), true)
+	files, err := depot.UploadOrderFiles(f.t.Context(), f.reservation(depot.MaxStoredArchiveBytes), depot.Route{}, bytes.NewReader(archive), true, nil)
 	must(f.t, err)
 	return files
 }
