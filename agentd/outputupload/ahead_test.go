@@ -176,3 +176,52 @@ func restartDuringUpload(t *testing.T, isDamaged bool) {
 		t.Errorf("%s are left", strings.Join(left, ", "))
 	}
 }
+
+// earlyStorage counts the calls of Connect.
+type earlyStorage struct {
+	*machine
+	wideStorage
+	connects int
+}
+
+func (s *earlyStorage) Connect(context.Context, depot.Object) { s.connects++ }
+
+func TestOnlyRunningOrderWithFilesConnectsAhead(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		change func(*job, *machine)
+		want   int
+	}{
+		{"files to fetch", func(*job, *machine) {}, 1},
+		{"files to download", func(j *job, m *machine) {
+			j.checkpoint.Depot.Fetch = nil
+			must(m.t, os.WriteFile(filepath.Join(m.dir, shim.CarryFile), nil, 0o600))
+		}, 1},
+		{"no files", func(j *job, _ *machine) { j.checkpoint.Depot.Fetch = nil }, 0},
+		{"a bucket", func(j *job, _ *machine) { j.checkpoint.Depot.Token = "" }, 0},
+		{"an upload to resume", func(j *job, _ *machine) { j.checkpoint.NextSpan.RangeFixed = true }, 0},
+		{"a stopped agent", func(j *job, _ *machine) { j.IsPaused = func() bool { return true } }, 0},
+		{"already ended", func(_ *job, m *machine) { m.finished = true }, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := &machine{t: t, dir: t.TempDir()}
+				storage := &earlyStorage{machine: m}
+				j := &job{Uploader: &Uploader{Sessions: m, IsPaused: func() bool { return false }}, sessionDir: m.dir, storage: storage}
+				j.checkpoint.Depot = wire.OrderDepot{Token: "token", Fetch: []wire.Exact{"log"}}
+				c.change(j, m)
+
+				j.connectAhead(t.Context())
+				if storage.connects != c.want {
+					t.Errorf("got %d early connections, want %d", storage.connects, c.want)
+				}
+
+				began := time.Now()
+				must(t, j.waitForDelayOrEnd(t.Context(), minPollInterval))
+				if m.finished && time.Since(began) > 0 {
+					t.Errorf("the output of an ended order waited %v", time.Since(began))
+				}
+			})
+		})
+	}
+}
