@@ -60,7 +60,7 @@ func main() {
 	flag.IntVar(&size.rounds, "rounds", 5, "how often each tool runs")
 	flag.IntVar(&size.behind, "behind", 1000, "the number of connections through the jump host")
 	tree := flag.String("tree", "", "the `directory` that the part recopy copies (default: the source of Go's standard library)")
-	rows := flag.String("rows", "far,text,lossy,mid,tree", "the `rows` of the part depot")
+	rows := flag.String("rows", "far,text,lossy,mid,tree,443,release", "the `rows` of the part depot")
 	devices := flag.Int("devices", 2000, "the number of devices in the part downloaders")
 	flag.Parse()
 	if flag.NArg() < 1 || flag.NArg() > 2 || min(size.machines, size.parallel, size.rounds, size.behind) < 1 {

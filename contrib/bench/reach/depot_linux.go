@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/handover"
 )
 
 // depotRow is a link and the data that crosses it.
@@ -56,6 +58,8 @@ func (names depotRows) measure(ctx context.Context, b *bench) error {
 		{"lossy", "32 MiB at 50 Mbit/s with 0.5% loss", 50, 0.005, randomData(32), []depotLeg{getsLeg, fetchLeg}},
 		{"mid", "96 MiB at 200 Mbit/s", 200, 0, randomData(96), allLegs},
 		{"tree", "10,000 small files at 200 Mbit/s", 200, 0, treeData, allLegs},
+		{planePortRow, "256 MiB at 1 Gbit/s through port 443", 1000, 0, randomData(256), allLegs},
+		{"release", "a release of 256 MiB at 1 Gbit/s", 1000, 0, releaseData, []depotLeg{{"a far workstation publishes", true, farBox.workstationPublishes}}},
 	}
 
 	var measures []func(farBox) error
@@ -64,17 +68,61 @@ func (names depotRows) measure(ctx context.Context, b *bench) error {
 		if i < 0 {
 			return fmt.Errorf("unknown row %q", name)
 		}
-		measures = append(measures, func(f farBox) error { return rows[i].measure(ctx, f) })
+		measures = append(measures, func(f farBox) error {
+			withDepot := f.withDepot
+			if name == planePortRow {
+				withDepot = f.withDepotOnPlanePort
+			}
+			return withDepot(func() error { return rows[i].measure(ctx, f) })
+		})
 	}
 
-	return onFarBox(ctx, b, func(f farBox) error {
-		return f.withDepot(func() (err error) {
-			for i := 0; i < len(measures) && err == nil; i++ {
-				err = measures[i](f)
-			}
-			return err
-		})
-	})
+	return onFarBox(ctx, b, measures...)
+}
+
+const planePortRow = "443"
+
+// withDepotOnPlanePort is like withDepot, but a second plane hands over each connection from port 443.
+func (f farBox) withDepotOnPlanePort(use func() error) error {
+	at := f.lab.PlaneAddr()
+	if err := f.script("cp " + f.lab.KeyPath() + ".pub signers; mkdir handover; planed init --data front --url https://" + at); err != nil {
+		return err
+	}
+
+	// Both servers get the same private directory in place of the service's. That also hides the lab's keys in /run.
+	private := func(c *exec.Cmd) *exec.Cmd {
+		const script = `mount -t tmpfs run /run; mkdir $RUNTIME_DIRECTORY; mount --bind "$0" $RUNTIME_DIRECTORY; exec "$@"`
+		wrapped := f.cmd("/usr/bin/unshare", append([]string{"--mount", "sh", "-ec", script, f.dir + "/handover"}, c.Args...)...)
+		wrapped.Env = append(wrapped.Env, "RUNTIME_DIRECTORY="+handover.DepotRuntimeDir)
+		return wrapped
+	}
+
+	planed := private(f.cmd("planed", "serve", "--data", f.dir+"/front", "--listen", at+":443"))
+	if err := planed.Start(); err != nil {
+		return err
+	}
+	defer planed.Wait()
+	defer planed.Process.Kill()
+
+	depotd := private(f.depotCommand(f.dir + "/signers"))
+	pin, err := startDepot(depotd)
+	if err != nil {
+		return err
+	}
+	defer depotd.Wait()
+	defer depotd.Process.Kill()
+
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	if err := lab.Poll(ctx, func() error { return f.do("fleet", "depot", "use", "https://"+at, "--pin", pin) }); err != nil {
+		return err
+	}
+	return use()
+}
+
+// releaseData also creates a team, which the later rows keep.
+func releaseData(f farBox) error {
+	return errors.Join(f.reconnectAt(lab.Distance{}), f.script(`fleet team init "$PWD/team"; fleet team sync --yes`), randomData(256)(f))
 }
 
 func randomData(mib int) func(farBox) error {
@@ -122,7 +170,7 @@ func (r depotRow) measure(ctx context.Context, f farBox) error {
 			return err
 		}
 
-		id := fmt.Sprint(r.name, round)
+		id := fmt.Sprint("row-", r.name, "-", round)
 		for i, leg := range r.legs {
 			if err := f.script("rm -rf got; sync -f ."); err != nil {
 				return err
@@ -229,6 +277,10 @@ func (f farBox) workstationSaves(_ context.Context, id string) (time.Duration, e
 func (f farBox) workstationSubmits(_ context.Context, id string) (time.Duration, error) {
 	took, err := timed(f.behindLink("", "fleet --no-mux run box -n --id submit-"+id+" --detach --not-before 1h --file data -- true").do)
 	return took, errors.Join(err, f.script("fleet order cancel submit-"+id))
+}
+
+func (f farBox) workstationPublishes(_ context.Context, id string) (time.Duration, error) {
+	return timed(f.behindLink("", "fleet --no-mux run box -n --yes --release "+id+"=v1 --detach --not-before 1h --file data -- true").do)
 }
 
 func (f farBox) timeFromClaim(id string, until time.Time) (time.Duration, error) {

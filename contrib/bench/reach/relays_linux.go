@@ -105,8 +105,16 @@ func (b *bench) depotURL() string { return "https://" + b.lab.PlaneAddr() + ":84
 
 // depot starts depotd.
 func (b *bench) depot() (depotd *exec.Cmd, pin string, err error) {
-	at := b.lab.PlaneAddr()
-	depotd = b.cmd("depotd", "serve", "--data", b.dir+"/depot", "--listen", at+":8444", "--url", b.depotURL(), "--signers", b.lab.KeyPath()+".pub")
+	depotd = b.depotCommand(b.lab.KeyPath() + ".pub")
+	pin, err = startDepot(depotd)
+	return depotd, pin, err
+}
+
+func (b *bench) depotCommand(signersFile string) *exec.Cmd {
+	return b.cmd("depotd", "serve", "--data", b.dir+"/depot", "--listen", b.lab.PlaneAddr()+":8444", "--url", b.depotURL(), "--signers", signersFile)
+}
+
+func startDepot(depotd *exec.Cmd) (pin string, err error) {
 	out, err := depotd.StdoutPipe()
 	if err == nil {
 		err = depotd.Start()
@@ -114,11 +122,11 @@ func (b *bench) depot() (depotd *exec.Cmd, pin string, err error) {
 
 	for lines := bufio.NewScanner(out); err == nil && lines.Scan(); {
 		if _, pin, found := strings.Cut(lines.Text(), "--pin "); found {
-			return depotd, pin, nil
+			return pin, nil
 		}
 	}
 
-	return nil, "", errors.Join(errors.New("depotd has not started"), err)
+	return "", errors.Join(errors.New("depotd has not started"), err)
 }
 
 // compareRelay measures at one round-trip time between the person and the machine.
