@@ -49,6 +49,13 @@ func initialWidth(objects int) int {
 	return MaxWidth
 }
 
+// dropHeadStart closes the open connection before a wide transfer, because it would fill the link and end the others' slow start.
+func (c *Client) dropHeadStart(objects int, isUpload bool) {
+	if objects > maxParallelPieces && c.allowedWidth(isUpload, false) > 1 {
+		c.Close()
+	}
+}
+
 // linkState is what a client has seen of its depot and the way there. It is safe for concurrent use.
 type linkState struct {
 	bytes      atomic.Int64 // sent and received
