@@ -20,21 +20,23 @@ groups() {
 	done
 }
 
+# Runs find on all of the lab's cgroups. One process for each hierarchy would cost more than the search.
+search() {
+	# shellcheck disable=SC2086 # one argument for each cgroup
+	dirs=$(groups) && [ -n "$dirs" ] && find $dirs "$@"
+}
+
 members() {
-	groups | while read -r group; do
-		find "$group" -name cgroup.procs -exec cat {} + 2>/dev/null
-	done | sort -un
+	search -name cgroup.procs -exec cat {} + | sort -un
 }
 
 # A frozen process dies only after it is thawed.
-groups | while read -r group; do
-	find "$group" -name cgroup.freeze 2>/dev/null | while read -r f; do echo 0 >"$f"; done
-	find "$group" -name freezer.state 2>/dev/null | while read -r f; do echo THAWED >"$f"; done
-done
+search -name cgroup.freeze | while read -r f; do echo 0 >"$f"; done
+search -name freezer.state | while read -r f; do echo THAWED >"$f"; done
 
 # A listed process can exit, and its ID can pass to a process outside the lab. Killing by ID is
 # therefore only for machines without cgroup.kill, which needs cgroup v2 and Linux 5.14.
-kill_file=$(groups | while read -r group; do ls "$group/cgroup.kill"; done | head -n 1)
+kill_file=$(search -maxdepth 1 -name cgroup.kill | head -n 1)
 
 tries=0
 while pids=$(members) && [ -n "$pids" ] && [ $tries -lt 100 ]; do
@@ -75,9 +77,7 @@ ip link del "$name" 2>/dev/null
 
 tries=0
 while left=$(groups) && [ -n "$left" ] && [ $tries -lt 100 ]; do
-	echo "$left" | while read -r group; do
-		find "$group" -depth -type d -exec rmdir {} + 2>/dev/null
-	done
+	search -depth -type d -exec rmdir {} +
 	[ -z "$(groups)" ] && break
 	tries=$((tries + 1))
 	sleep 0.05
