@@ -21,6 +21,10 @@ import (
 const buildScript = `git -C "$root" archive "$commit" | tar -x -C "$built"
 make -C "$built" -s VERSION="$version" SMALL= "artifact-linux-$arch"`
 
+// noInlining is a flag for go build that compiles a release's own packages a third faster. Its libraries keep the
+// checkout's flags, so they come from Go's cache if their versions match. The quotes suit both GOFLAGS and a shell.
+const noInlining = `'-gcflags=fleet.example/fleet/...=-l -dwarf=false'`
+
 // signScript copies the built programs to $1, and makes them use the key $2.
 const signScript = `agent=.cache/cross/linux-$arch
 cd "$built"
@@ -68,7 +72,9 @@ func (r Release) build(ctx context.Context, root string) (string, error) {
 func (r Release) runScript(ctx context.Context, script, root, built string, args ...string) error {
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-euc", script, "sh"}, args...)...)
 	// Later runs with other settings reuse the result.
-	cmd.Env = append(os.Environ(), "FLEET_SIGN_KEY=", "MAKEFLAGS=", "FLEET_INSTRUMENT=", "GOEXPERIMENT=")
+	cmd.Env = append(os.Environ(), "FLEET_SIGN_KEY=", "MAKEFLAGS=", "GOEXPERIMENT=")
+	// Newer Makefiles override the -gcflags in GOFLAGS, and then append FLEET_INSTRUMENT.
+	cmd.Env = append(cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" "+noInlining, "FLEET_INSTRUMENT="+noInlining)
 	cmd.Env = append(cmd.Env, "root="+root, "built="+built, "commit="+r.Commit, "version="+r.Version, "arch="+runtime.GOARCH)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("cannot build the programs of release %s: %w: %s", r.Name(), err, out)
