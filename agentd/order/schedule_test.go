@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
@@ -145,6 +146,7 @@ func newWorld(t testing.TB, seed uint64) *world {
 // machine's clock to a wrong time. At the end, everything works again. Then the machine and the plane must agree on
 // how each order ended.
 func TestEveryOrderEndsInOneState(t *testing.T) { // R38
+	tier.Sequential(t)
 	for i := range *schedules {
 		w := newWorld(t, uint64(*firstSeed+i))
 		p := &honestPlane{world: w, sealed: map[string][]byte{}}
@@ -285,6 +287,7 @@ func (p *hostilePlane) collect() {
 // The hostile plane can also lie about the time, alone or to match the machine's wrong
 // clock. world.Start fails the test if a forbidden order starts.
 func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
+	tier.Sequential(t)
 	for i := range *schedules {
 		w := newWorld(t, uint64(*firstSeed+i))
 		p := &hostilePlane{world: w}

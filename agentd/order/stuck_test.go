@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/order"
 )
@@ -161,6 +162,7 @@ func (s *stuckWorld) hasStarted(id string) bool {
 // Each random run leaves orders that wait forever, that the machine keeps giving back, or whose stops have no receipt.
 // Then the network and agentd work again, but these orders remain.
 func TestRepairAndRelayPassStuckOrders(t *testing.T) { // R43, R50
+	tier.Sequential(t)
 	for i := range *schedules {
 		w := newWorld(t, uint64(*firstSeed+i))
 		s := &stuckWorld{honestPlane: &honestPlane{world: w, sealed: map[string][]byte{}},

@@ -42,6 +42,15 @@ func Slow(t testing.TB) {
 	}
 }
 
+// Sequential skips a test under the race detector. Use it for an expensive test in which no second goroutine runs: the
+// detector would find nothing, and multiply the cost. CI runs the test without the detector instead.
+func Sequential(t testing.TB) {
+	t.Helper()
+	if hasRaceDetector {
+		t.Skip("starts no goroutine, so it runs without the race detector")
+	}
+}
+
 // NeedLinux skips the test on other systems, so that the report names it.
 func NeedLinux(t testing.TB) {
 	t.Helper()
