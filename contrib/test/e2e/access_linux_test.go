@@ -11,7 +11,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // newJob adds a limited key to the team, and returns a computer that has only that key and its file.
@@ -25,7 +24,6 @@ func (w *world) newJob(name string, limits ...string) *computer {
 }
 
 func TestLimitedKeysHaveOnlyWhatTheyWereGiven(t *testing.T) { // R37, R46
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})

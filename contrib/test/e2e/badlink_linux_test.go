@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/contrib/test/badlink"
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // depotBehindLink starts the built-in depot, and chooses it with the address of a link.
@@ -118,7 +117,6 @@ func TestLargeFilesSurviveResetsAndRestart(t *testing.T) { // R39
 
 // The plane and the depot are released ones throughout.
 func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
-	tier.BeforeRelease(t)
 	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, released.Latest.Need(t).Bin)

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 const (
@@ -318,7 +317,6 @@ func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 
 // TestBootedImageGivesNewKeysAndApprovalWaits moves a disk that has booted to other hardware, which is off when it is approved.
 func TestBootedImageGivesNewKeysAndApprovalWaits(t *testing.T) { // R7
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newImageWorld(t)
 	h := w.boot(w.flash("k1", "SN-1"))
@@ -374,7 +372,6 @@ func TestEqualDevicesBecomeTwoMachines(t *testing.T) { // R7
 }
 
 func TestImageWithOpenRC(t *testing.T) { // R7, R29
-	tier.BeforeRelease(t)
 	t.Parallel()
 	needs(t, "busybox")
 	if _, err := os.Stat(unpackedOpenRC); err != nil {

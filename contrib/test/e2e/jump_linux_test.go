@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -325,7 +324,6 @@ const bashProxy = `exec 3<>/dev/tcp/%h/%p 2>/dev/null; cat <&0 >&3 & cat <&3; ki
 
 // TestInstallThroughProxyCommand reaches a hidden host through ProxyCommand.
 func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	bastion := w.host(lab.HostSpec{Name: "bastion", Accounts: []lab.Account{{Name: "jay"}}})

@@ -11,7 +11,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // upgrade is a team that changes from the programs of a release to those of this tree, and back. Both worlds have the
@@ -25,7 +24,6 @@ type upgrade struct {
 // TestDataOfReleaseOpensWhole lets a release write batches, a team's directory, a depot, admission files and a bundle.
 // The programs of this tree go on with all of them, and the latest release then goes on with what these have written.
 func TestDataOfReleaseOpensWhole(t *testing.T) { // R7, R39, R42, R46
-	tier.BeforeRelease(t)
 	t.Parallel()
 	released.Each(t, released.Since(released.Third), func(t *testing.T, release released.Release) {
 		t.Parallel()

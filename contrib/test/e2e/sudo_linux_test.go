@@ -205,7 +205,6 @@ func (team sudoTeam) secondListsActivity() {
 }
 
 func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.sudoHost(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "mo"}}}, "requiretty")

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 func TestTeamRemembersBatches(t *testing.T) { // R52
@@ -55,7 +54,6 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 }
 
 func TestTeamRemembersBatchesInBucket(t *testing.T) { // R52
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorldWithBucket(t)
 	w.retriesForColleague(w.dir + "/s3")

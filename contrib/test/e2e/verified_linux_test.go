@@ -8,13 +8,11 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 // The firewall is a service that takes longer to start than the soak lasts.
 func TestFirewallThatLoadsLateInBootIsUndone(t *testing.T) { // R47
-	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{NetAdmin: true})
