@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/contrib/test/tier"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -199,8 +200,10 @@ func TestTaskLimitReachesReleasedAgents(t *testing.T) { // R4
 			use, _ := w.startDepot()
 			w.must("fleet", use...)
 
-			if r := w.run("fleet", "update", "box", "--or-order"); r.exit != 0 || strings.Contains(r.err, "warn") {
-				t.Fatalf("want an update without a warning, got %s", r)
+			r := w.run("fleet", "update", "box", "--or-order")
+			others, namesCrontab := strings.Replace(r.err, "warning: "+osservice.ReviveNote, "", 1), strings.Contains(r.err, osservice.ReviveNote)
+			if r.exit != 0 || strings.Contains(others, "warn") || namesCrontab != (s.scope == "user") {
+				t.Fatalf("want an update that warns only of a user service's new crontab line, got %s", r)
 			}
 			w.must("fleet", "probe", "box")
 			w.awaitCheckIn("box")

@@ -18,7 +18,7 @@ var managerName = regexp.MustCompile(`^"(systemd|launchd|openrc|runit|systemctl|
 // mayNameManager lists the files outside of plugins that know a service manager, and why. None of them starts an agent.
 var mayNameManager = map[string]string{
 	"agentd/agent/groups.go":              "systemd delegates a cgroup, and renews the groups of a system service",
-	"agentd/cli/enroll.go":                "only systemd's user manager keeps /run/user",
+	"agentd/cli/enrollservice.go":         "only systemd's user manager keeps /run/user",
 	"agentd/cli/otherhost.go":             "systemd would restart the agent of another host",
 	"agentd/cli/run.go":                   "launchd would not restart an agent that exits with code 0",
 	"agentd/proberunner/proberunner.go":   "old service records lack their needs",
