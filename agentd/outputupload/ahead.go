@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
-	"time"
 
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/depot"
@@ -20,34 +19,10 @@ import (
 // minFreeBytesAhead is the free disk space that those files require.
 const minFreeBytesAhead = 256 << 20
 
-// connectDelay spares an order that ends immediately the additional request of connectAhead.
-const connectDelay = 100 * time.Millisecond
-
-// wideStorage is a Storage that can work ahead. See depot.SlotWriter.
+// wideStorage is a Storage that can take several objects at once. See depot.SlotWriter.
 type wideStorage interface {
-	Connect(ctx context.Context, o depot.Object)
 	StartLookahead(ctx context.Context, first, end int, attempt depot.AttemptFunc) *depot.Lookahead
 	PutFile(ctx context.Context, o depot.Object, file *os.File, isNew, isOptional bool) error
-}
-
-// connectAhead connects to the built-in depot while a new order downloads or packs its files.
-func (j *job) connectAhead(ctx context.Context) {
-	t := &j.checkpoint
-	movesFiles := len(t.Depot.Fetch) > 0 || shim.HasMarker(j.sessionDir, shim.CarryFile)
-	if !movesFiles || t.Depot.Token == "" || t.NextSpan != (span{}) {
-		return
-	}
-	err := j.waitForDelayOrEnd(ctx, connectDelay)
-	hasEnded := j.outputComplete
-	j.outputComplete = false // so that the next wait ends immediately too
-	if err != nil || hasEnded || j.IsPaused() {
-		return
-	}
-
-	j.connect()
-	if storage, isWide := j.storage.(wideStorage); isWide {
-		storage.Connect(ctx, t.depotObject(depot.StreamOutput, 0))
-	}
 }
 
 // sendPieceAhead reports whether the lookahead has sent the archive's next piece. If not, sendArchivePiece must send it.
@@ -125,7 +100,7 @@ func (j *job) sealToFile(ctx context.Context, o depot.Object, readers []string, 
 		return nil
 	}
 
-	runtime.GC() // pieces follow each other so quickly that the previous one would still take memory
+	runtime.GC() // free the previous piece first; pieces arrive faster than the collector runs
 	piece, last, err := readPiece(filepath.Join(j.sessionDir, shim.FetchedFile), o.SequenceNumber)
 	if err != nil {
 		return err

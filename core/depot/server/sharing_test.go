@@ -49,25 +49,3 @@ func TestOnlySmallUploadReusesReservationsConnection(t *testing.T) {
 		})
 	}
 }
-
-func TestEarlyConnectionIsAuthenticatedAndReused(t *testing.T) {
-	f := newFixture(t)
-	o := newObject()
-	grant, err := f.reservation(1 << 20).Grant(o.Slot)
-	must(t, err)
-	ctx, dials := f.countDials()
-	writer := depot.NewSlotWriter(&grant, depot.Route{})
-	defer writer.Close()
-
-	writer.Connect(ctx, o)
-	early := dials.Load()
-	conns := &f.server.unauthenticatedConns
-	conns.mu.Lock()
-	unknown := len(conns.graceTimers)
-	conns.mu.Unlock()
-
-	must(t, writer.Put(ctx, o, []byte("output")))
-	if early != 1 || unknown != 0 || dials.Load() != 1 {
-		t.Errorf("got %d early connections, %d unauthenticated ones and %d in all; want 1, 0 and 1", early, unknown, dials.Load())
-	}
-}
