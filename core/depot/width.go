@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -61,6 +62,39 @@ type linkState struct {
 	bytes      atomic.Int64 // sent and received
 	lastActive atomic.Pointer[activityConn]
 	lastHeader atomic.Pointer[http.Header] // of a response
+	spares     spareTransports
+}
+
+// spareTransports keeps the further connections of finished transfers, so that a fetch from many machines opens them only once.
+type spareTransports struct {
+	mu   sync.Mutex
+	idle []*http.Transport
+}
+
+func (s *spareTransports) takeOrClone(main *http.Transport) *http.Transport {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if len(s.idle) == 0 {
+		return main.Clone()
+	}
+	taken := s.idle[0]
+	s.idle = s.idle[1:]
+	return taken
+}
+
+func (s *spareTransports) put(t *http.Transport) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.idle = append(s.idle, t)
+}
+
+func (s *spareTransports) closeConnections() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.idle {
+		t.CloseIdleConnections()
+	}
 }
 
 // linkSample describes a link at one moment. The round trips are 0 if they are unknown.
