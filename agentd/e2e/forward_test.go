@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -71,14 +72,18 @@ func TestForwardPassesHalfClose(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	tcp := serveReversed(t, "tcp4", "127.0.0.1:0")
-	port := func(l net.Listener) string { return strconv.Itoa(l.Addr().(*net.TCPAddr).Port) }
+	portOf := func(l net.Listener) string { return strconv.Itoa(l.Addr().(*net.TCPAddr).Port) }
 	socket := m.root + "/s.sock"
 	serveReversed(t, "unix", socket)
 
-	targets := []string{port(tcp), socket}
+	targets := []string{portOf(tcp), socket}
 	if six, err := net.Listen("tcp6", "[::1]:0"); err == nil { // if the system has IPv6
 		six.Close()
-		targets = append(targets, port(serveReversed(t, "tcp6", "[::1]:0")))
+		unused, err := port.Reserve() // agentd tries 127.0.0.1 first, where another test may listen on the same port
+		if err != nil {
+			t.Fatal(err)
+		}
+		targets = append(targets, portOf(serveReversed(t, "tcp6", strings.Replace(unused, "127.0.0.1", "[::1]", 1))))
 	}
 
 	c := m.client()
