@@ -2,8 +2,10 @@ package shim
 
 import (
 	"math"
+	"net"
 	"os"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -134,6 +136,49 @@ func TestIdleInputEndsWithItsClient(t *testing.T) { // R34
 				synctest.Wait()
 				if _, err := stdout.Stat(); err != nil || !stdin.closed.Load() || !s.isInputCut.Load() {
 					t.Errorf("input closed: %t, reported: %t, output: %v; want only the input closed", stdin.closed.Load(), s.isInputCut.Load(), err)
+				}
+			})
+		})
+	}
+}
+
+// brokenWrites is a connection whose other end has stopped reading.
+type brokenWrites struct{ net.Conn }
+
+func (brokenWrites) Write([]byte) (int, error) { return 0, syscall.EPIPE }
+
+// When an SSH channel closes, sshd stops reading from the socket before it delivers the client's last frames.
+func TestLastFramesCountAfterFailedWrite(t *testing.T) {
+	for _, row := range []struct {
+		name       string
+		lastFrames []byte
+		after      time.Duration
+	}{
+		{name: "the client leaves", lastFrames: frame.AppendOffset(nil, frame.Ack, math.MaxInt64)},
+		{name: "the client is silent", after: lastFramesTimeout + reconnectWindow},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				stdin := new(commandInput)
+				s := newLimitedTestSession(t, dir)
+				s.cfg.HangUpOnDisconnect = true
+				s.adoptCommand(&command{job: &job{}, stdin: stdin})
+
+				near, far := net.Pipe()
+				defer near.Close()
+				s.serve(brokenWrites{far})
+				near.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{}))
+				synctest.Wait()
+
+				if row.lastFrames != nil {
+					near.Write(row.lastFrames)
+					near.Close()
+				}
+				time.Sleep(row.after)
+				synctest.Wait()
+				if !stdin.closed.Load() {
+					t.Error("the session has not hung up")
 				}
 			})
 		})
