@@ -140,6 +140,36 @@ func TestCanceledDialIsNotShared(t *testing.T) { // R32
 	close(release)
 }
 
+// A command can see its connection close before it sees that the server has stopped. Its new login would be abandoned.
+func TestStoppedServerBeginsNoLogin(t *testing.T) { // R32
+	s := New(Config{Dial: func(context.Context, *sshconfig.Chain, func(string, ...any), io.Writer) (*ssh.Conn, error) {
+		t.Error("the stopped server has dialed")
+		return nil, errors.New("no host")
+	}})
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	if err := s.Serve(stopped, l); err != nil {
+		t.Fatal(err)
+	}
+
+	route := &sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"}}
+	key, err := mux.RouteKeyOf(route)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	call := &Call{server: s, begun: true, outputFrame: make([]byte, frameHeadroom)}
+	hello := mux.Hello{Op: mux.OpToken, Host: "box", RouteKey: key}
+	if _, _, err := call.Do(t.Context(), hello, func() *sshconfig.Chain { return route }); err == nil {
+		t.Error("Do: got no error")
+	}
+}
+
 // A logout cancels a dial. The waiting client gets the reason.
 func TestDroppedDialReturnsReason(t *testing.T) { // R32
 	begun := make(chan struct{})
