@@ -113,7 +113,12 @@ func (p *process) readPayload() string {
 
 // closeReader stops reading as head does, while the command has more output than the route can hold.
 func (s *stage) closeReader(line, want string) string {
-	p := s.startScript(line, "echo $$ >running; for i in $(seq 20); do cat /opt/payload || exit; done; exec sleep 1000")
+	writer := "while cat /opt/payload; do :; done"
+	if want == commandContinues {
+		writer = "for i in $(seq 20); do cat /opt/payload || exit; done; exec sleep 1000"
+	}
+
+	p := s.startScript(line, "echo $$ >running; "+writer)
 	got := p.readPayload()
 	p.stdout.Close()
 	p.stdin.Close()
