@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"os"
 	"os/exec"
 	"strconv"
 	"testing"
@@ -52,8 +51,19 @@ func TestEnrollLendsLockOnlyWhileChildRuns(t *testing.T) {
 }
 
 func TestEnrollIsRefusedWhileAnotherProcessHoldsLock(t *testing.T) {
+	holder := exec.Command("cat") // a contender writes to the holder's standard error, so it must not be go test
+	input, err := holder.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := holder.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer holder.Wait()
+	defer input.Close()
+
 	data := t.TempDir()
-	if out, err := exec.Command("sh", "-c", lock.Script, "sh", data, strconv.Itoa(os.Getppid())).CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-c", lock.Script, "sh", data, strconv.Itoa(holder.Process.Pid)).CombinedOutput(); err != nil {
 		t.Fatalf("cannot take the lock: %v: %s", err, out)
 	}
 	if _, err := lockForEnroll(t.Context(), data); err == nil || fault.Of(err).Code != lock.CodeHeld {
