@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"fleet.example/fleet/agentd/cgroup"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/cgroup"
 )
 
 // Each command runs in a cgroup that has the session's ID as its name, below the cgroup of agentd's service. The

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/agentd/cgroup"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/cgroup"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/agentd/cgroup"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/cgroup"
 )
 
 // stepArg is the flag that makes agentd-shim run a Step.

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"fleet.example/fleet/core/system/process"
 )
 
 // IsFedByPipeline reports whether another command of a shell's pipeline writes to a pipe, as opposed to a program that
@@ -21,7 +23,7 @@ func IsFedByPipeline(fd int) bool {
 		return true
 	}
 
-	for pid := strconv.Itoa(os.Getppid()); ; pid = parentOf(pid) {
+	for pid := strconv.Itoa(os.Getppid()); ; pid = process.ParentOf(pid) {
 		reads, writes, err := pipeEndsOf(pid, pipe)
 		if writes || err != nil { // sshd hides its descriptors, and a container's runtime has no PID here
 			return false
@@ -46,12 +48,4 @@ func pipeEndsOf(pid, pipe string) (reads, writes bool, err error) {
 		}
 	}
 	return reads, writes, err
-}
-
-// parentOf returns the ID of a process's parent, or "" if the process has exited.
-func parentOf(pid string) string {
-	status, _ := os.ReadFile("/proc/" + pid + "/status")
-	_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
-	parent, _, _ := strings.Cut(rest, "\n")
-	return parent
 }

@@ -1,5 +1,5 @@
-// Package cgroup creates, kills and removes control groups below the one that systemd delegates to agentd. It supports
-// cgroup v2, also beside v1 ("hybrid").
+// Package cgroup finds the control group of a systemd service. It creates, kills and removes control groups below the one that
+// systemd delegates to agentd. It supports cgroup v2, also beside v1 ("hybrid").
 //
 // The package never enables a controller. The kernel lets a cgroup have both processes and children only as long as
 // none is enabled (see "No Internal Process Constraint" in its cgroup-v2 document). systemd starts agentd in the
