@@ -10,7 +10,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -184,6 +186,48 @@ func TestCloseEndsAcceptOfFullListener(t *testing.T) { // R29
 	case <-ended:
 	case <-time.After(time.Minute):
 		t.Error("Accept still waits after the listener was closed")
+	}
+}
+
+// brokenWrites is a connection whose other end has stopped reading. Only empty writes succeed.
+type brokenWrites struct{ net.Conn }
+
+func (brokenWrites) Write(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	return 0, syscall.EPIPE
+}
+
+// When an SSH channel closes, sshd stops reading from the socket before it delivers the client's last frames.
+func TestLastFramesAreRelayedAfterFailedWrite(t *testing.T) {
+	for _, row := range []struct{ name, answer, output, lastFrames string }{
+		{name: "the answer fails", answer: "attached", lastFrames: "leaving"},
+		{name: "later output fails", output: "y", lastFrames: "leaving"},
+		{name: "the client is silent", output: "y"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, nearClient := net.Pipe()
+				defer client.Close()
+				shim, nearShim := net.Pipe()
+				go proxySession(brokenWrites{nearClient}, nearShim, []byte(row.answer))
+				if row.output != "" {
+					io.WriteString(shim, row.output)
+				}
+				synctest.Wait()
+
+				if row.lastFrames != "" {
+					go func() {
+						io.WriteString(client, row.lastFrames)
+						client.Close()
+					}()
+				}
+				if got, _ := io.ReadAll(shim); string(got) != row.lastFrames { // returns only once the relay has ended
+					t.Errorf("the session host got %q, want %q", got, row.lastFrames)
+				}
+			})
+		})
 	}
 }
 

@@ -368,8 +368,15 @@ func proxySession(client, host net.Conn, answer []byte) {
 		io.Copy(host, rawConn(client))
 	}()
 
-	if _, err := client.Write(answer); err == nil {
-		io.Copy(rawConn(client), host)
+	_, err := client.Write(answer)
+	if err == nil {
+		_, err = io.Copy(rawConn(client), host)
+	}
+	if errors.Is(err, syscall.EPIPE) { // the client's last frames may still arrive
+		select {
+		case <-sent:
+		case <-time.After(frame.LastFramesTimeout):
+		}
 	}
 
 	host.Close()

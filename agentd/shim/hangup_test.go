@@ -155,7 +155,7 @@ func TestLastFramesCountAfterFailedWrite(t *testing.T) {
 		after      time.Duration
 	}{
 		{name: "the client leaves", lastFrames: frame.AppendOffset(nil, frame.Ack, math.MaxInt64)},
-		{name: "the client is silent", after: lastFramesTimeout + reconnectWindow},
+		{name: "the client is silent", after: frame.LastFramesTimeout + reconnectWindow},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			dir := t.TempDir()
