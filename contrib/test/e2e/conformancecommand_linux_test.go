@@ -111,7 +111,8 @@ func (p *process) readPayload() string {
 	return string(got)
 }
 
-// closeReader stops reading as head does, while the command has more output than the route can hold.
+// closeReader stops reading as head does. If the command is expected to exit, it writes forever, because a route can buffer
+// a lot of output.
 func (s *stage) closeReader(line, want string) string {
 	writer := "while cat /opt/payload; do :; done"
 	if want == commandContinues {
