@@ -15,6 +15,8 @@ import (
 //
 //   - It expires scriptMuxLifetime after its start, when a key file of one of its logins changes, and at `fleet mux stop` or
 //     `fleet logout`. It then admits no command, so none can use a login that is older than that, even at a jump host.
+//   - It also expires when nothing else is left of its systemd service, because a service with ExitType=cgroup waits for it.
+//     With KillMode=process, the service's next run therefore logs in again.
 //   - An admitted command keeps its connections until it ends, whether they are idle or the mux has expired.
 //   - A connection that has been idle must respond before it carries a command. Otherwise a machine that has died since would not
 //     be unreachable, but might have started the command, and fleet would try for minutes to find out.

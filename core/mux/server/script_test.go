@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +21,8 @@ type scriptMux struct {
 	clients queuedConns
 	conn    *sharedConn
 	exited  chan struct{}
+
+	serviceEnded atomic.Bool
 }
 
 // closableQueue is a listener whose Close ends Accept.
@@ -35,7 +38,8 @@ func (q closableQueue) Close() error {
 
 func startScriptMux(t *testing.T) *scriptMux {
 	m := &scriptMux{t: t, clients: make(queuedConns), exited: make(chan struct{})}
-	m.Server = New(Config{ForScripts: true, IdleTimeout: time.Minute, RemoveSocket: func() bool { return true }})
+	m.Server = New(Config{ForScripts: true, IdleTimeout: time.Minute, RemoveSocket: func() bool { return true },
+		HasServiceEnded: m.serviceEnded.Load})
 	m.conn = &sharedConn{server: m.Server, routeKey: "web", usedAt: time.Now()}
 	m.conns["web"] = m.conn
 
@@ -104,6 +108,22 @@ func TestScriptMuxExitsAfterIdleMinute(t *testing.T) { // R32
 	})
 }
 
+func TestScriptMuxExitsSoonAfterItsService(t *testing.T) { // R32
+	synctest.Test(t, func(t *testing.T) {
+		m := startScriptMux(t)
+		end, _ := m.begin("last")
+		m.serviceEnded.Store(true)
+		end()
+
+		if !m.runsAfter(0) {
+			t.Error("the mux did not wait for the service's next ExecStart line")
+		}
+		if m.runsAfter(tickInterval) {
+			t.Error("the mux keeps its service active")
+		}
+	})
+}
+
 func TestExpiredScriptMuxAdmitsNoCommandAndCutsNone(t *testing.T) { // R32
 	for _, row := range []struct {
 		name   string
@@ -115,6 +135,7 @@ func TestExpiredScriptMuxAdmitsNoCommandAndCutsNone(t *testing.T) { // R32
 		{"ten minutes", func(*scriptMux, string) { time.Sleep(10 * time.Minute) }, false},
 		{"stop", func(m *scriptMux, _ string) { m.send(mux.Hello{Op: mux.OpStop}) }, false},
 		{"logout", func(m *scriptMux, _ string) { m.send(mux.Hello{Op: mux.OpForget}) }, false},
+		{"end of the service", func(m *scriptMux, _ string) { m.serviceEnded.Store(true); m.runsAfter(tickInterval) }, false},
 		{"removed key", func(_ *scriptMux, key string) { os.Remove(key) }, false},
 		{"another job's key", func(_ *scriptMux, key string) { os.WriteFile(key, []byte("another"), 0o600) }, false},
 		{"new certificate", func(_ *scriptMux, key string) { os.WriteFile(key+"-cert.pub", nil, 0o600) }, false},
