@@ -18,9 +18,10 @@ import (
 // replaced the root.
 var inheritedFlags = []string{"plane", "team", "no-input", "no-mux", "verbose"}
 
-// RunFleet runs another command of fleet as a step of this one, with newly read state. All of its output goes to standard error.
+// RunFleet runs another command of fleet as a step of this one, with newly read state. All of its output goes to standard error,
+// as notes if this command prints JSON.
 func (e *Env) RunFleet(ctx context.Context, args ...string) error {
-	return e.runFleet(ctx, e.Call.Stderr.Raw(), args)
+	return e.runFleet(ctx, e.Call.Stderr.MessageWriter(), args)
 }
 
 // RunFleetQuietly is like RunFleet, but shows the output only after a failure.
@@ -28,7 +29,7 @@ func (e *Env) RunFleetQuietly(ctx context.Context, args ...string) error {
 	var output lockedBuffer
 	err := e.runFleet(ctx, &output, args)
 	if err != nil && !IsWaiting(err) {
-		e.Call.Stderr.Raw().Write(output.text.Bytes())
+		e.Call.Stderr.MessageWriter().Write(output.text.Bytes())
 	}
 	return err
 }
