@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"bufio"
+	"errors"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -47,6 +48,17 @@ func (s *theft) invited(name string) *computer {
 	s.dana.must("fleet", "team", "add", name, "--key", c.key+".pub", "--admin", "--invite", c.key+".invite")
 	c.must("fleet", "login", "--invite-file", c.key+".invite")
 	return c
+}
+
+const accompliceOrder = "sleep 7772"
+
+// letsAccompliceIn gives a member whom the thief has added a running order. The thief also adds the key with which the
+// administrators log in to the server, which must keep working.
+func (s *theft) letsAccompliceIn(accomplice *computer) {
+	s.dana.must("fleet", "team", "sync", "--yes")
+	accomplice.must("fleet", append([]string{"order", "submit", "kiosk", "--"}, strings.Fields(accompliceOrder)...)...)
+	s.sh(s.kiosk, "root", "until pgrep -fx '"+accompliceOrder+"'; do sleep 0.1; done")
+	s.dana.must("fleet", "team", "add", "framed", "--key", s.lab.KeyPath()+".pub")
 }
 
 func (s *theft) line(member string, more ...string) []string {
@@ -106,11 +118,15 @@ func TestStolenLaptopTakesOneCommand(t *testing.T) { // R63
 	before := s.sh(s.server, "root", serverKeys)
 	s.awaitNextSecond()
 	accomplice := s.invited("support")
+	s.letsAccompliceIn(accomplice)
 	s.mo.must("fleet", "team", "status")
 	s.sh(s.kiosk, "root", "systemctl stop fleet-agent@root")
 	s.mo.must("fleet", "wait", "kiosk", "--for", "absent", "--timeout", longTimeout)
 
-	s.mo.fails(fault.Refused, "--yes", slices.DeleteFunc(s.line("dana"), func(word string) bool { return word == "--yes" })...)
+	plan := s.mo.fails(fault.Refused, "--yes", slices.DeleteFunc(s.line("dana"), func(word string) bool { return word == "--yes" })...)
+	if !strings.Contains(plan.err, "remove support's key") || strings.Contains(plan.err, "remove ivy's key") {
+		t.Errorf("got %s, want a plan that removes the accomplice, and keeps the earlier members", plan)
+	}
 	exit, kills, output := s.killAfterEachStep(s.mo, s.line("dana"))
 	if exit != fault.NotYet || kills < 3 || !strings.Contains(output, "offline machines, unless you delete them: kiosk") {
 		t.Fatalf("got exit code %d after %d kills, want to wait for the kiosk:\n%s", exit, kills, output)
@@ -126,11 +142,17 @@ func TestStolenLaptopTakesOneCommand(t *testing.T) { // R63
 		}
 		return nil
 	})
-	if exit != 0 {
-		t.Fatalf("got exit code %d:\n%s", exit, output)
+	if exit != 0 || !strings.Contains(output, "authorized_keys contains support's key") {
+		t.Fatalf("got exit code %d, want 0 and a step for the accomplice's key:\n%s", exit, output)
 	}
 
 	s.wantNewKeys(before)
+	s.poll("the end of the accomplice's order", func() error {
+		if pids := s.sh(s.kiosk, "root", "pgrep -fx '"+accompliceOrder+"' || true"); pids != "" {
+			return errors.New("it still runs as " + pids)
+		}
+		return nil
+	})
 	s.ivy.shows("42", "run", "kiosk", "--", "echo", "42")
 	keys, _ := filepath.Glob(s.dir + "/ivy/fleet-keys/*")
 	s.ivy.must("planed", "setup", "--restore", keys[0]+"/latest.backup", "--recovery-key", keys[0]+"/fleet-recovery.key", "--unpack", s.dir+"/opened")

@@ -64,7 +64,7 @@ While something waits, such as an offline machine, the exit code is 8. Any admin
 run the command again. After exit code 0, nothing from the laptop works, except what fleet lists.
 
 If you are the only administrator, first recover the team and add a new key. Log in with it, and
-name the stolen one with --key.`,
+name the stolen one with --key. fleet then cannot undo the changes to the team, so review them.`,
 		MinArgs: 1, MaxArgs: 1,
 		Positional: []*string{&opts.MemberName},
 		Flags: slices.Concat(command.JSONFlags(false), command.Flags{
@@ -87,6 +87,8 @@ type theftRun struct {
 	stateDir string
 	planeURL string
 	manual   []string
+	// hasRevoked is set once all steps of this run have succeeded.
+	hasRevoked bool
 }
 
 func (opts *stolenOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) (err error) {
@@ -157,8 +159,29 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 		t.record.Theft.Since = opts.StolenAt
 		t.record.Theft.HasNoHistory = t.record.Theft.HasNoHistory || !t.isStillMember()
 	}
+	if (isOnServer || isLocal) && t.isStillMember() {
+		t.addKeysFoundNow(ctx, p, opts.Removal)
+	}
 	t.record.Command = t.call.RerunCommand()
 	return t.save(ctx)
+}
+
+// addKeysFoundNow completes the plan of a run that has removed nothing. This run may be on another workstation, or have an
+// earlier --since.
+func (t *theftRun) addKeysFoundNow(ctx context.Context, p *localstate.Plane, r team.Removal) {
+	theft := t.record.Theft
+	r.StolenAt = theft.Since
+	now, err := team.PlanTheft(ctx, factory.TeamDeps(t.call, p, ""), r)
+	theft.IsOnlyAdmin = err == nil && now.IsOnlyAdmin
+	if err != nil { // the removal reports the cause
+		return
+	}
+
+	for _, added := range now.AddedKeys {
+		if !slices.Contains(theft.AllKeys(), added.Key) {
+			theft.AddedKeys = append(theft.AddedKeys, added)
+		}
+	}
 }
 
 func (t *theftRun) refuseStolenLogin(theft *planehost.Theft) error {
@@ -170,7 +193,7 @@ func (t *theftRun) refuseStolenLogin(theft *planehost.Theft) error {
 	if certificate, is := key.(*gossh.Certificate); is {
 		key = certificate.Key
 	}
-	if slices.Contains(theft.AllKeys(), gossh.FingerprintSHA256(key)) {
+	if slices.Contains(theft.LaptopKeys(), gossh.FingerprintSHA256(key)) {
 		return fault.New(fault.Refused, wire.CodeConflict, "your login to the server uses a stolen key; nothing was changed").
 			WithSteps(remedy.Fix("add another key to authorized_keys there, and pass it with -i FILE"))
 	}
@@ -179,10 +202,18 @@ func (t *theftRun) refuseStolenLogin(theft *planehost.Theft) error {
 
 func (t *theftRun) confirm(ctx context.Context, yes bool) error {
 	theft := t.record.Theft
+	undone, kept := "the team and the plane", ""
+	if theft.HasNoHistory {
+		undone, kept = "the plane", "; their changes to the team stay"
+	}
+
 	lines := []string{
 		fmt.Sprintf("remove these keys of %s everywhere: %s", theft.Member, strings.Join(theft.Keys, ", ")),
-		"undo what they did to the team and the plane since " + printable.LocalTime(theft.Since) + ", and stop their orders",
+		"undo what they did to " + undone + " since " + printable.LocalTime(theft.Since) + ", and stop their orders" + kept,
 		"keep exactly the members' keys in each machine's authorized_keys from now on",
+	}
+	for _, added := range theft.AddedKeys {
+		lines = append(lines, "remove "+added.Member+"'s key "+added.Key+" from the team, because its access stems from a stolen key")
 	}
 	for _, job := range theft.Jobs {
 		lines = append(lines, "remove the key of "+job.Name+", which may have been made on the laptop")
@@ -196,7 +227,7 @@ func (t *theftRun) confirm(ctx context.Context, yes bool) error {
 		if err != nil {
 			return err
 		}
-		lines = slices.Concat(lines, []string{"remove these keys from every account on the server"}, more)
+		lines = slices.Concat(lines, []string{"remove the laptop's keys from every account on the server"}, more)
 	}
 	return serverkeys.ConfirmPlan(ctx, t.call, lines, yes)
 }
@@ -225,7 +256,7 @@ func (t *theftRun) revoke(ctx context.Context) error {
 		return err
 	}
 
-	t.record.IsFinished = true
+	t.record.IsFinished, t.hasRevoked = true, true
 	if err := t.save(ctx); err != nil || t.server == nil || t.record.Old != nil {
 		return err
 	}
@@ -261,9 +292,12 @@ func (t *theftRun) currentTeam() (v *teamdir.View, err error) {
 	return v, err
 }
 
-func (t *theftRun) isStillMember() bool {
+func (t *theftRun) isStillMember() bool { return t.teamHasAny(t.record.Theft.Keys...) }
+
+// teamHasAny returns true if it cannot read the team.
+func (t *theftRun) teamHasAny(keys ...string) bool {
 	v, err := t.currentTeam()
-	return err != nil || slices.ContainsFunc(t.record.Theft.Keys, func(key string) bool {
+	return err != nil || slices.ContainsFunc(keys, func(key string) bool {
 		holder, _ := v.KeyHolder(key)
 		return holder != nil
 	})
@@ -280,8 +314,12 @@ func (t *theftRun) removeFromTeam(ctx context.Context) error {
 	for _, keys := range team.RemovalArgs(v, theft.Member, theft.Keys) {
 		args := slices.Concat(remove, keys, []string{"--authorized-keys"})
 		sinceTheft := slices.Concat(args, []string{"--since", theft.SinceFlagValue()})
-		failure := t.env.RunFleet(ctx, sinceTheft...)
-		if fault.CodeOf(failure) == "team_no_record" { // the plane has its own history, so the second run still needs the time
+		var failure error
+		keepsChanges := theft.IsOnlyAdmin && t.isStillMember()
+		if !keepsChanges {
+			failure = t.env.RunFleet(ctx, sinceTheft...)
+		}
+		if keepsChanges || fault.CodeOf(failure) == "team_no_record" { // the plane has its own history, so the second run still needs the time
 			theft.HasNoHistory = true
 			t.env.RunFleet(ctx, args...)
 			failure = worse(t.env.RunFleet(ctx, sinceTheft...), t.save(ctx))
@@ -296,6 +334,23 @@ func (t *theftRun) removeFromTeam(ctx context.Context) error {
 		for _, keys := range team.RemovalArgs(v, job.Name, []string{job.Key}) {
 			err = worse(err, t.env.RunFleetQuietly(ctx, slices.Concat(remove, keys)...))
 		}
+	}
+	return worse(err, t.removeAddedKeys(ctx, remove))
+}
+
+// removeAddedKeys removes the added keys that no revert has removed. It does so once, because an honest member may be added again.
+func (t *theftRun) removeAddedKeys(ctx context.Context, remove []string) (err error) {
+	for i, added := range t.record.Theft.AddedKeys {
+		if added.IsRemoved {
+			continue
+		}
+
+		v, failure := t.currentTeam()
+		if holder, _ := v.KeyHolder(added.Key); holder != nil {
+			failure = t.env.RunFleetQuietly(ctx, slices.Concat(remove, team.RemovalArgs(v, holder.Name, []string{added.Key})[0])...)
+		}
+		t.record.Theft.AddedKeys[i].IsRemoved = !t.teamHasAny(added.Key)
+		err = worse(worse(err, failure), t.save(ctx))
 	}
 	return err
 }
@@ -317,11 +372,15 @@ func (t *theftRun) stopRunningOrders(ctx context.Context) error {
 		}
 		defer client.Close()
 
-		var leavers []string
-		if client.Plane.Team().MemberList.Member(t.record.Theft.Member) == nil {
-			leavers = append(leavers, t.record.Theft.Member)
+		v, theft := client.Plane.Team(), t.record.Theft
+		keys, leavers := theft.LaptopKeys(), []string{theft.Member}
+		for _, added := range theft.AddedKeys {
+			if holder, _ := v.KeyHolder(added.Key); holder == nil { // an honest member may be back
+				keys, leavers = append(keys, added.Key), append(leavers, added.Member)
+			}
 		}
-		return work.findOrders(ctx, client, client.TeamRecords(client.Depot), t.record.Theft.AllKeys(), leavers)
+		leavers = slices.DeleteFunc(leavers, func(name string) bool { return v.MemberList.Member(name) != nil })
+		return work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, leavers)
 	})
 
 	for _, o := range work.runningOrders {
@@ -331,7 +390,8 @@ func (t *theftRun) stopRunningOrders(ctx context.Context) error {
 }
 
 func (t *theftRun) secureServer(ctx context.Context) error {
-	removed, err := t.server.RemoveLogins(ctx, t.record.Theft.AllKeys(), t.record.Theft.Since)
+	// Other members' added keys are only listed, because they can be the public keys of honest users of the server.
+	removed, err := t.server.RemoveLogins(ctx, t.record.Theft.LaptopKeys(), t.record.Theft.Since)
 	if err != nil {
 		return fmt.Errorf("cannot remove the keys from the server: %w", err)
 	}
@@ -366,8 +426,11 @@ func (t *theftRun) report(failure error) error {
 		failure = fault.New(fault.NotYet, "keys_unfinished", "the response to the theft is unfinished").WithSteps(t.continueStep())
 	}
 
-	if failure == nil || !t.isStillMember() {
+	switch {
+	case t.hasRevoked:
 		serverkeys.PrintManualSteps(t.call, "The stolen keys are removed from the team.", steps)
+	case !t.isStillMember():
+		serverkeys.PrintManualSteps(t.call, "The stolen keys may still work until this command succeeds.", steps)
 	}
 	doc := stolenDoc{Schema: schemaStolen, MemberName: theft.Member, Keys: theft.AllKeys(), IsFinished: failure == nil, ManualSteps: steps}
 	return cmp.Or(t.call.PrintResult(doc, nil, nil), failure)
@@ -383,6 +446,10 @@ func (t *theftRun) manualSteps(isFinished bool) []string {
 		steps = append(steps, "If the laptop could log in to the server, or had its keys or a backup, run this again with --server USER@HOST.")
 	} else {
 		steps = append(steps, "If the laptop had any other login to the server, such as a provider's key, remove it, and run: fleet setup USER@HOST --new-keys")
+	}
+	for _, added := range theft.AddedKeys {
+		steps = append(steps, "If the server's authorized_keys contains "+added.Member+"'s key "+added.Key+
+			", and you do not know its owner, remove it, and run: fleet setup USER@HOST --new-keys")
 	}
 	if t.server != nil && isFinished {
 		steps = append(steps, t.server.ManualSteps(t.record)...)

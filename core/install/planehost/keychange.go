@@ -33,9 +33,11 @@ type KeyChange struct {
 type Theft struct {
 	Member       string       `json:"member"`
 	WasAdmin     bool         `json:"admin,omitempty"`
+	IsOnlyAdmin  bool         `json:"only_admin,omitempty"` // the member added a new key with the stolen one, and no other administrator remains
 	Since        time.Time    `json:"since"`
 	Keys         []string     `json:"keys"` // fingerprints
 	Jobs         []ExposedJob `json:"jobs,omitempty"`
+	AddedKeys    []AddedKey   `json:"added_keys,omitempty"`
 	Images       []string     `json:"images,omitempty"`
 	HasNoHistory bool         `json:"no_history,omitempty"`   // the team's changes could not be reverted by time
 	OthersAdded  []string     `json:"others_added,omitempty"` // members who stay, although the stolen keys added or invited them
@@ -48,14 +50,31 @@ type ExposedJob struct {
 	AddAgain string `json:"add_again"` // the command that gives a new key the same limits
 }
 
+// AddedKey is a key that leaves the team with the stolen ones, because they added or changed it after the theft, even
+// indirectly.
+type AddedKey struct {
+	Member    string `json:"member"`
+	Key       string `json:"key"` // a fingerprint
+	IsRemoved bool   `json:"removed,omitempty"`
+}
+
 // SinceFlagValue returns Since as a value of --since that means the same on every workstation.
 func (t *Theft) SinceFlagValue() string { return t.Since.UTC().Format(time.RFC3339) }
 
-// AllKeys returns the fingerprints of the member's keys and the jobs'.
-func (t *Theft) AllKeys() []string {
+// LaptopKeys returns the fingerprints of the member's keys and the jobs'.
+func (t *Theft) LaptopKeys() []string {
 	keys := append([]string{}, t.Keys...)
 	for _, job := range t.Jobs {
 		keys = append(keys, job.Key)
+	}
+	return keys
+}
+
+// AllKeys returns the fingerprints of all keys that leave the team.
+func (t *Theft) AllKeys() []string {
+	keys := t.LaptopKeys()
+	for _, added := range t.AddedKeys {
+		keys = append(keys, added.Key)
 	}
 	return keys
 }

@@ -31,7 +31,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 	if err := v.Mode().RequireChain("fleet team stolen"); err != nil {
 		return nil, err
 	}
-	_, keys, err := r.NextList(v, time.Now())
+	list, keys, err := r.NextList(v, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -57,12 +57,64 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 		}
 	}
 
+	if !theft.HasNoHistory {
+		if err := planRevert(editor, r, list.Roster, theft); err != nil {
+			return nil, err
+		}
+	}
+
 	for _, image := range editor.images() {
 		if image.MadeBy == r.MemberName && !image.Retired && !slices.Contains(theft.Images, image.Name) {
 			theft.Images = append(theft.Images, image.Name)
 		}
 	}
 	return theft, nil
+}
+
+// planRevert sets theft.AddedKeys, and theft.HasNoHistory if this user cannot revert the team's changes by time.
+func planRevert(editor *Editor, r Removal, roster teamlist.Roster, theft *planehost.Theft) error {
+	r.StolenAt = r.StolenAt.Truncate(time.Second) // as in Theft.SinceFlagValue
+	plan, err := r.planDistrust(editor, roster)
+	if fault.CodeOf(err) == "team_no_record" {
+		theft.HasNoHistory = true
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	theft.AddedKeys = keysLeaving(&editor.Accepted.View, &plan.NextRoster, theft.LaptopKeys())
+	own := slices.Index(theft.AddedKeys, planehost.AddedKey{Member: editor.signingMember.Name, Key: editor.signerFingerprint})
+	if own < 0 {
+		return nil
+	}
+
+	keepsAdmin := slices.ContainsFunc(plan.NextRoster.Members, func(m teamlist.Member) bool { return m.Admin && m.Name != r.MemberName })
+	if keepsAdmin || editor.signingMember.Name != r.MemberName {
+		return fault.New(fault.Refused, wire.CodeConflict, "a stolen key added or changed your key after --since, so it would be removed too; nothing was changed").
+			WithSteps(remedy.Fix("ask another administrator to run this command, or specify a later time"))
+	}
+
+	theft.IsOnlyAdmin, theft.HasNoHistory = true, true
+	theft.AddedKeys = slices.Delete(theft.AddedKeys, own, own+1)
+	return nil
+}
+
+// keysLeaving returns the keys that "next" removes from the team, other than the known ones.
+func keysLeaving(v *teamdir.View, next *teamlist.Roster, known []string) (leaving []planehost.AddedKey) {
+	var removed []string
+	for _, person := range v.People {
+		for _, key := range person.Keys {
+			if !next.IsFormerKey(key.Fingerprint) && !slices.Contains(removed, key.AddedWithFingerprint) {
+				continue
+			}
+			removed = append(removed, key.Fingerprint)
+			if !slices.Contains(known, key.Fingerprint) {
+				leaving = append(leaving, planehost.AddedKey{Member: person.Name, Key: key.Fingerprint})
+			}
+		}
+	}
+	return leaving
 }
 
 func errOwnKeyStolen(member string) error {
