@@ -51,6 +51,7 @@ var All = []Release{
 	{Commit: "31ac9a2bad75fe17e0ebee18e38b71e4ab230ad8", Version: "0.1.0-3466-g31ac9a2ba"},
 	{Commit: "0363916ce0e1711ca7c7c4f2ad6e9d7f13176a27", Version: "0.1.0-3559-g0363916ce"},
 	{Commit: "3654ed15f72f912158ba0f2aaa804810fc1443f2", Version: "0.1.0-3752-g3654ed15f"},
+	{Commit: "d2afd6b514def93fec40f4852a2c41c6893da89d", Version: "0.1.0-3948-gd2afd6b51"},
 }
 
 var (
@@ -86,6 +87,8 @@ var (
 	Fifteenth = All[14]
 	// Sixteenth adds levels.
 	Sixteenth = All[15]
+	// Seventeenth adds key changes, collection indexes and the settings of plain ssh.
+	Seventeenth = All[16]
 	// Latest is the only release whose fleet, planed and depotd must work beside the current ones.
 	Latest = All[len(All)-1]
 )

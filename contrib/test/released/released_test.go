@@ -195,9 +195,8 @@ func TestCommandsAndFlagsStay(t *testing.T) {
 		t.Errorf("the fixture has only %d JSON fields", len(old.Fields))
 	}
 
-	const removed = "fleet.plane-status/v1.replicas[].features" // see the changelog
 	for _, field := range old.Fields {
-		if _, found := slices.BinarySearch(now.Fields, field); !found && !strings.HasPrefix(field, removed) {
+		if _, found := slices.BinarySearch(now.Fields, field); !found {
 			t.Errorf("a JSON field is gone or has another type: %s", field)
 		}
 	}
