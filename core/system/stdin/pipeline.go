@@ -9,11 +9,19 @@ import (
 	"fleet.example/fleet/core/system/process"
 )
 
-// IsFedByPipeline reports whether another command of a shell's pipeline writes to a pipe, as opposed to a program that
+// IsIdle reports whether an input is an empty pipe or socket that belongs to the program that started this process.
+func IsIdle(fd int) bool {
+	if Poll(fd, 0) != EmptyPipe || isFedByPipeline(fd) {
+		return false
+	}
+	return Poll(fd, 0) == EmptyPipe // a pipeline's writer may have written and exited during the search for it
+}
+
+// isFedByPipeline reports whether another command of a shell's pipeline writes to a pipe, as opposed to a program that
 // started this process. A shell closes both ends of the pipe, whereas a CI runner keeps the writing end.
 //
 // Without /proc, as on macOS, every pipe counts, because refusing an idle pipe is safer than dropping input.
-func IsFedByPipeline(fd int) bool {
+func isFedByPipeline(fd int) bool {
 	var st syscall.Stat_t
 	if syscall.Fstat(fd, &st) == nil && st.Mode&syscall.S_IFMT == syscall.S_IFSOCK {
 		return false
@@ -23,23 +31,72 @@ func IsFedByPipeline(fd int) bool {
 		return true
 	}
 
-	for pid := strconv.Itoa(os.Getppid()); ; pid = process.ParentOf(pid) {
-		reads, writes, err := pipeEndsOf(pid, pipe)
-		if writes || err != nil { // sshd hides its descriptors, and a container's runtime has no PID here
+	return isPipeline(procView{pipe}, strconv.Itoa(os.Getpid()))
+}
+
+// pipeView shows the processes, and their ends of one pipe.
+type pipeView interface {
+	pids() []string
+	// parentOf is like process.ParentOf.
+	parentOf(pid string) string
+	// endsOf fails if the process's descriptors are hidden.
+	endsOf(pid string) (reads, writes bool, err error)
+}
+
+func isPipeline(view pipeView, reader string) bool {
+	for pid := view.parentOf(reader); ; pid = view.parentOf(pid) {
+		reads, writes, err := view.endsOf(pid)
+		switch {
+		case err != nil: // sshd or a container's runtime may be the writer, but cron and systemd are hidden too
+			return hasUnrelatedWriter(view, reader)
+		case writes:
 			return false
-		}
-		if !reads {
+		case !reads:
 			return true
 		}
 	}
 }
 
-// pipeEndsOf reports which ends of a pipe a process has open. "pipe" is the target of its links in /proc.
-func pipeEndsOf(pid, pipe string) (reads, writes bool, err error) {
+// hasUnrelatedWriter reports whether a visible process other than the reader and its ancestors has the writing end.
+func hasUnrelatedWriter(view pipeView, reader string) bool {
+	lineage := map[string]bool{}
+	for pid := reader; !lineage[pid]; pid = view.parentOf(pid) {
+		lineage[pid] = true
+	}
+
+	for _, pid := range view.pids() {
+		if lineage[pid] {
+			continue
+		}
+		if _, writes, _ := view.endsOf(pid); writes {
+			return true
+		}
+	}
+	return false
+}
+
+// procView is the pipeView of Linux's /proc.
+type procView struct {
+	pipe string // the target of the pipe's links
+}
+
+func (procView) parentOf(pid string) string { return process.ParentOf(pid) }
+
+func (procView) pids() (pids []string) {
+	entries, _ := os.ReadDir("/proc") // a process that cannot be listed is not visible
+	for _, entry := range entries {
+		if _, err := strconv.Atoi(entry.Name()); err == nil {
+			pids = append(pids, entry.Name())
+		}
+	}
+	return pids
+}
+
+func (v procView) endsOf(pid string) (reads, writes bool, err error) {
 	dir := "/proc/" + pid + "/fd"
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
-		if target, _ := os.Readlink(dir + "/" + entry.Name()); target != pipe {
+		if target, _ := os.Readlink(dir + "/" + entry.Name()); target != v.pipe {
 			continue
 		}
 		if link, err := entry.Info(); err == nil { // the link's mode is the descriptor's access mode
