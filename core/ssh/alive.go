@@ -65,6 +65,13 @@ func (a *activityConn) keepaliveTimeLeft(asked time.Time, timeout time.Duration)
 	return min(timeout-time.Since(a.lastReadAt), maxKeepaliveQueueTime-time.Since(asked))
 }
 
+// SilentFor returns how long ago the server last sent anything.
+func (c *Conn) SilentFor() time.Duration {
+	c.activity.mu.Lock()
+	defer c.activity.mu.Unlock()
+	return time.Since(c.activity.lastReadAt)
+}
+
 // NotifyOnNextData returns a channel that is closed when the server sends anything. Until then, all calls
 // return the same channel.
 func (c *Conn) NotifyOnNextData() <-chan struct{} {

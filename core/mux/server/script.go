@@ -18,8 +18,9 @@ import (
 //   - It also expires when nothing else is left of its systemd service, because a service with ExitType=cgroup waits for it.
 //     With KillMode=process, the service's next run therefore logs in again.
 //   - An admitted command keeps its connections until it ends, whether they are idle or the mux has expired.
-//   - A connection that has been idle must respond before it carries a command. Otherwise a machine that has died since would not
-//     be unreachable, but might have started the command, and fleet would try for minutes to find out.
+//   - A connection that has been silent must respond before it carries a request, even if other commands use it. Otherwise a
+//     machine that has died since would not be unreachable, but might have started the command, and fleet would try for minutes
+//     to find out.
 //   - A command ends only after the further logins that it has begun, because the end of a container kills the mux without warning.
 //   - It exits when it has no client, and has either expired or closed its last connection.
 
@@ -27,10 +28,10 @@ import (
 const scriptMuxLifetime = 10 * time.Minute
 
 const (
-	// idleTestAfter spares the commands that follow each other directly the test's round trip.
-	idleTestAfter = time.Second
-	// idleTestTimeout is shorter than aliveTimeout, because closing an unused connection costs only a login.
-	idleTestTimeout = 5 * time.Second
+	// silenceBeforeTest spares the commands that follow each other directly the test's round trip.
+	silenceBeforeTest = time.Second
+	// unusedTestTimeout is shorter than a keepalive's, because closing an unused connection costs only a login.
+	unusedTestTimeout = 5 * time.Second
 )
 
 // admission decides which commands a script's mux serves. It is safe for concurrent use. A nil admission admits all.
@@ -171,34 +172,33 @@ func (s *Server) awaitFurtherLogins(ctx context.Context, command string) {
 	}
 }
 
-// testIfIdle starts to test a connection that no command has used for a while, and closes it if it is dead. The caller holds w.mu.
-func (s *Server) testIfIdle(w *sharedConn) {
-	conn := w.liveConn()
-	isIdle := w.clientCount == 0 && time.Since(w.usedAt) > idleTestAfter && !s.admission.isHeld(w)
-	if !s.ForScripts || conn == nil || !isIdle || w.isForLanes() {
+// testIfSilent returns when a script's connection has sent something recently, or has ended.
+func (a *requester) testIfSilent(ctx context.Context, w *sharedConn) {
+	s := a.server
+	if !s.ForScripts || w.isForLanes() {
 		return
 	}
 
-	done := make(chan struct{})
-	w.idleTestDone = done
-	s.wg.Go(func() {
-		defer close(done)
-		if !conn.PingOrClose(idleTestTimeout) {
-			<-conn.Done()
-		}
-	})
-}
-
-func (w *sharedConn) awaitIdleTest(ctx context.Context) {
+	isHeld := s.admission.isHeld(w)
 	w.mu.Lock()
-	done := w.idleTestDone
+	conn := w.liveConn()
+	if conn == nil || conn.SilentFor() < s.silenceBeforeTest {
+		w.mu.Unlock()
+		return
+	}
+
+	arrival := conn.NotifyOnNextData()
+	if isHeld || w.clientCount > 1 { // a slow or full link must not cost another command its connection
+		s.watchForSilence(w, conn, a, 0)
+	} else {
+		s.wg.Go(func() { conn.PingOrClose(unusedTestTimeout) })
+	}
 	w.mu.Unlock()
 
-	if done != nil {
-		select {
-		case <-done:
-		case <-ctx.Done():
-		}
+	select {
+	case <-arrival:
+	case <-conn.Done(): // at the latest when the keepalive times out
+	case <-ctx.Done():
 	}
 }
 

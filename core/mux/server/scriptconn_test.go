@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -58,49 +59,78 @@ func TestScriptCommandEndsAfterItsFurtherLogin(t *testing.T) { // R32
 	}
 }
 
-// mortalConn sends nothing once its host has died.
-type mortalConn struct {
+// lossyLink delays what the host sends while a test holds "stall", and drops it once the host has died.
+type lossyLink struct {
 	net.Conn
 	hasDied *atomic.Bool
+	stall   *sync.Mutex
 }
 
-func (c mortalConn) Write(p []byte) (int, error) {
+func (c lossyLink) Write(p []byte) (int, error) {
+	c.stall.Lock()
+	defer c.stall.Unlock()
+
 	if c.hasDied.Load() {
 		return len(p), nil
 	}
 	return c.Conn.Write(p)
 }
 
-func TestScriptFindsMachineUnreachableThatDiedBetweenCommands(t *testing.T) { // R32
+func TestScriptTestsSilentConnectionBeforeUsingIt(t *testing.T) { // R32
 	errUnreachable := errors.New("cannot reach box")
 	for _, row := range []struct {
-		name    string
-		hasDied bool
-		want    error
+		name            string
+		otherClients    int
+		hasDied, isSlow bool
+		want            error
 	}{
-		{"alive", false, nil},
-		{"dead", true, errUnreachable},
+		{name: "alive"},
+		{name: "dead", hasDied: true, want: errUnreachable},
+		{name: "alive and in use", otherClients: 1},
+		{name: "slow and in use", otherClients: 1, isSlow: true},
+		{name: "dead and in use", otherClients: 1, hasDied: true, want: errUnreachable},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			var hasDied atomic.Bool
-			conn := connToAgent(t, "m_1", func(c net.Conn) net.Conn { return mortalConn{c, &hasDied} })
+			link := lossyLink{hasDied: new(atomic.Bool), stall: new(sync.Mutex)}
+			conn := connToAgent(t, "m_1", func(c net.Conn) net.Conn {
+				link.Conn = c
+				return link
+			})
+
+			link.hasDied.Store(row.hasDied)
+			if row.isSlow {
+				link.stall.Lock()
+			}
+
+			// A second login shows that the mux has given up on a prompt response.
+			onSecondLogin := sync.OnceFunc(func() {
+				if row.isSlow {
+					link.stall.Unlock()
+				} else if row.hasDied {
+					conn.Close() // as the keepalive would
+				}
+			})
 			s := New(Config{ForScripts: true, Dial: func(context.Context, *sshconfig.Chain, func(string, ...any), io.Writer) (*ssh.Conn, error) {
+				onSecondLogin()
 				return nil, errUnreachable
 			}})
+			s.silenceBeforeTest = 0
 
 			hello := mux.Hello{Op: mux.OpToken, RouteKey: "box", RuntimeDir: "/run"}
-			s.conns["box"] = &sharedConn{server: s, routeKey: "box", usedAt: time.Now().Add(-30 * time.Second),
+			s.conns["box"] = &sharedConn{server: s, routeKey: "box", clientCount: row.otherClients,
 				conn: conn, connDone: conn.Done(), sshRoute: &sshconfig.Chain{Target: new(sshconfig.Config)},
 				agentdStates: map[agentdKey]*agentdState{}}
-			hasDied.Store(row.hasDied)
 
 			client, other := net.Pipe()
 			defer other.Close()
 			w, _ := s.acquireConn(hello)
-			_, err := (&requester{server: s, hello: hello, conn: client}).connectToAgentd(t.Context(), w)
+			agent, err := (&requester{server: s, hello: hello, conn: client}).connectToAgentd(t.Context(), w)
 			if !errors.Is(err, row.want) {
 				t.Errorf("got %v, want %v", err, row.want)
+			}
+			if err == nil && agent.conn != conn {
+				t.Error("a working connection was replaced")
 			}
 
 			w.closeWithReason("")

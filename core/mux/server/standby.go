@@ -27,9 +27,9 @@ const (
 	standbyAfter = 800 * time.Millisecond
 )
 
-// watchForSilence watches conn in the background, and dials a replacement if no data arrives soon. The caller
-// holds w.mu.
-func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester) {
+// watchForSilence watches conn in the background, and dials a replacement if no data arrives soon. It sends a keepalive
+// after pingDelay. The caller holds w.mu.
+func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester, pingDelay time.Duration) {
 	arrival := conn.NotifyOnNextData()
 	if w.watchedNextData == arrival {
 		return // an earlier command is already watching this connection
@@ -47,7 +47,7 @@ func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester) {
 	}
 
 	s.wg.Go(func() {
-		if !silentFor(pingAfter) {
+		if !silentFor(pingDelay) {
 			return
 		}
 		s.wg.Go(conn.Ping)
@@ -137,7 +137,7 @@ func (s *silenceWatchedStream) checkSilence() {
 	defer w.mu.Unlock()
 
 	if w.liveConn() == conn && w.clientCount > 0 && !conn.UploadedRecently() {
-		w.server.watchForSilence(w, conn, s.client)
+		w.server.watchForSilence(w, conn, s.client, pingAfter)
 	}
 }
 
