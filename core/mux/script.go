@@ -42,8 +42,9 @@ func (s *Client) joinScriptMux(ctx context.Context, o Options) error {
 	}
 	defer unlock()
 
-	if s.beginCommand(ctx, o.ScriptLink) == nil { // another command has started one meanwhile
-		return nil
+	// Another command may have started one meanwhile. A full one needs no successor, which would use up other scripts' places.
+	if err := s.beginCommand(ctx, o.ScriptLink); err == nil || errors.Is(err, errHungUp) {
+		return err
 	}
 	if sweepScriptMuxes(ctx, dir) >= maxScriptMuxes {
 		return errors.New("too many scripts have a mux")

@@ -315,7 +315,7 @@ func TestServerSurvivesLackOfDescriptors(t *testing.T) {
 
 func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
 	s := New(Config{})
-	s.maxConns = 3
+	s.limits.conns = 3
 	open := func(key string) *sharedConn {
 		t.Helper()
 		w, err := s.acquireConn(mux.Hello{RouteKey: key})
