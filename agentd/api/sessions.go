@@ -174,6 +174,12 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	id := r.PathValue("id")
+	if r.URL.Query().Get("abandon") == "1" {
+		if err := s.Sessions.Abandon(r.Context(), id); err != nil {
+			return sessionStatusError(err)
+		}
+	}
+
 	if err := s.Sessions.Signal(r.Context(), id, req.Signal); err != nil {
 		return sessionStatusError(err)
 	}

@@ -233,6 +233,7 @@ func (m *Manager) watchAdoptedOrder(r *record) {
 // onSessionEnded is called when a session has ended, and for the running sessions when the Manager shuts down.
 func (m *Manager) onSessionEnded(id string, order bool) {
 	m.logEndActivity(id)
+	m.forgetIfAbandoned(id)
 	if order {
 		m.cleanUpOrphanedOrder(id)
 	}

@@ -104,8 +104,10 @@ func (m *Manager) isUnread(id string) bool {
 	return !shim.HasMarker(dir, shim.ReadMarkFile) && !shim.HasMarker(dir, shim.TailFile)
 }
 
-// examineEnded describes a session whose session host is gone, and records its end.
+// examineEnded describes a session whose session host is gone. It records its end, and deletes abandoned output.
 func (m *Manager) examineEnded(id string, now time.Time) endedSession {
+	m.forgetIfAbandoned(id)
+
 	dir := m.dirOf(id)
 	e := endedSession{id: id, diskBytes: diskUsage(dir), inFallback: m.isInFallback(dir)}
 	r, damaged := m.load(id)

@@ -18,6 +18,11 @@ const takeoverWindow = 10 * time.Second
 // startHangUpTimer starts the time in which a client must attach. The caller holds the mutex.
 func (s *session) startHangUpTimer(timeout time.Duration) {
 	s.stopHangUpTimer()
+	hasLeftForGood := s.cfg.HangUpOnDisconnect && timeout == 0
+	if hasLeftForGood && s.attachedCountLocked() == 0 { // the command may have ended already, and then gets no timer
+		s.wg.Go(s.markAbandoned)
+	}
+
 	if s.cfg.EndInputOnDisconnect {
 		timeout = max(timeout, takeoverWindow)
 	}
@@ -50,6 +55,9 @@ func (s *session) hangUpIfUnattached() {
 	s.hungUp = s.hungUp || hangsUp
 	s.mu.Unlock()
 
+	if hangsUp {
+		s.markAbandoned()
+	}
 	if cutsInput {
 		s.isInputCut.Store(true)
 	}
