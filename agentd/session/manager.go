@@ -139,7 +139,7 @@ type Manager struct {
 type record struct {
 	ID                 string     `json:"id"`
 	Argv0              string     `json:"argv0"`
-	Argv               []string   `json:"argv,omitempty"` // see truncateArgv
+	Argv               []string   `json:"argv,omitempty"` // see assignments.Mask and truncateArgv
 	ArgvCut            bool       `json:"argv_cut,omitempty"`
 	Workspace          string     `json:"workspace,omitempty"`
 	StartedAt          wire.Time  `json:"started_at"`

@@ -7,6 +7,8 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/text/assignments"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 func TestSessionsOmitOwnScripts(t *testing.T) {
@@ -26,6 +28,22 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 	} {
 		if got := unwrappedCommandLine(s); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestMaskedSessionsKeepOwnScriptsRecognizable(t *testing.T) {
+	masked := wire.Session{Argv: assignments.Mask(reach.ShellArgv("PGPASSWORD=secret psql"))}
+	if got, want := unwrappedCommandLine(masked), "PGPASSWORD=*** psql"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+
+	for _, script := range []string{
+		reach.SFTPScript, string(batch.StdinScriptCommand(nil, nil)[2]), install.SyncSignersOrder, install.RemoveSignersOrder,
+		agentmaint.AgentdScript, agentmaint.UpdateScript, agentmaint.InstalledUpdateScript, agentmaint.RollbackScript, agentmaint.AddSignersScript,
+	} {
+		if got := assignments.Mask([]string{"/bin/sh", "-c", script})[2]; got != script {
+			t.Errorf("the agent records one of fleet's scripts as:\n%s", got)
 		}
 	}
 }
