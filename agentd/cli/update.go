@@ -132,6 +132,10 @@ func (e *enrollment) updateToBundle(ctx context.Context, b *enroll.Bundle) error
 	switchVersion := func() error {
 		_, err := runMaintenanceHelperIn(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSignersPath(),
 			"switch", filepath.Join(dir, artifact.ManifestFile))
+		if fault.CodeOf(err) == wire.CodeProbeFailed { // the new version runs, and the machine must still join
+			e.Call.Notef("warning: %s", fault.Of(err).Msg)
+			return nil
+		}
 		return err
 	}
 

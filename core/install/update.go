@@ -80,10 +80,10 @@ func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Inst
 
 	changed, err := update(m.runner, m.inst, art).Run(ctx)
 	if err != nil {
-		return doc, m.inst.WithEditedServiceFileHint(ctx, m.runner, err)
+		err = m.inst.WithEditedServiceFileHint(ctx, m.runner, err)
 	}
 	if changed {
-		err = m.saveVersionInLink(ctx, art.ID)
+		err = cmp.Or(err, m.saveVersionInLink(ctx, art.ID))
 	}
 
 	return doc, err

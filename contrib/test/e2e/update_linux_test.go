@@ -532,11 +532,15 @@ func TestRepeatedUpdateJudgesCanary(t *testing.T) { // R4
 	}
 	awaitProbe(false)
 
-	// A version that was installed without --canary fails as a canary too, but stays until the user decides.
-	w.must("fleet", "update", "box")
+	// Without --canary, the update fails too, each time, but the version stays until the user decides.
+	rollback := "fleet rollback " + w.show("box").ID
 	for range 2 {
-		w.fails(1, "fleet rollback "+w.show("box").ID, "update", "box", "--canary", "1", "--test-stay-up", "1s")
+		w.fails(1, rollback, "update", "box")
+		w.fails(1, rollback, "update", "box", "--canary", "1", "--test-stay-up", "1s")
 	}
+	awaitProbe(true)
+	w.shows("a probe failed", "show", "box")
+	w.shows("then run fleet probe box", "probe", "box", "--json")
 
 	// A probe that failed before an update is not blamed on it, in the first run or the second.
 	w.with(w.repacked("900.0.0"), func() {

@@ -127,6 +127,10 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 
 func probeOutcome(one *fanout.MachineCall, r wire.MachineReadiness) fanout.Outcome {
 	doc := wire.ProbeReport{Schema: wire.SchemaProbed, Machine: one.ID, ReadinessState: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
+	for i, b := range doc.Blockers {
+		doc.Blockers[i].Remedy = fault.FillMachineName(b.Remedy, command.Quote(one.DisplayName()))
+	}
+
 	return fanout.Outcome{JSONDocument: doc, Description: phrase.Sanitize(phrase.DescribeReadiness(r)), PrintText: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.DisplayName(), r.State)

@@ -1,6 +1,7 @@
 package steps
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,11 +19,12 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// A watched update fails for a probe only if the update is to blame (R4): it changed the probe, and the probe was not
-// failing before. A probe that reports a blocker is working.
+// A requested update fails for a probe only if the update is to blame (R4): it changed the probe, and the probe was not
+// failing before. A probe that reports a blocker is working. Only a watched update then rolls back.
 //
 // Every update stores the baseline on the machine before it switches versions, and a watched update that passes deletes it. A
-// later watched update therefore judges a version whose first update was interrupted or not watched.
+// later update therefore judges a version whose first update was interrupted or failed. A later watched one also judges a
+// version that has passed without being watched.
 
 // rerunTimeout limits an extra run of the probes.
 const rerunTimeout = 45 * time.Second
@@ -32,12 +34,14 @@ type probeBaseline struct {
 	contents artifact.Contents
 	status   wire.AgentStatus // zero if the agent was down
 	watched  bool             // the update that recorded it had Deps.RequiredUptime
+	passed   bool             // an update without Deps.RequiredUptime found no broken probe
 }
 
 // storedBaseline is the content of agentpath.ProbeBaselineFile.
 type storedBaseline struct {
 	Target       string               `json:"target"`  // the ID of the version that the update installs
 	Watched      bool                 `json:"watched"` // the update would have rolled back for a broken probe
+	Passed       bool                 `json:"passed,omitempty"`
 	AgentVersion string               `json:"agent_version"`
 	Plugins      []wire.MachinePlugin `json:"plugins"`
 	Known        bool                 `json:"known"` // FailedProbes is complete
@@ -56,12 +60,13 @@ func parseBaseline(text []byte, target string) *probeBaseline {
 		contents: artifact.Contents{AgentVersion: s.AgentVersion, Plugins: s.Plugins},
 		status:   wire.AgentStatus{Probed: s.Known, FailedProbes: s.FailedProbes},
 		watched:  s.Watched,
+		passed:   s.Passed,
 	}
 }
 
 func (b *probeBaseline) format(target string) ([]byte, error) {
-	return json.Marshal(storedBaseline{Target: target, Watched: b.watched, AgentVersion: b.contents.AgentVersion, Plugins: b.contents.Plugins,
-		Known: !b.mayHaveFailedBefore(""), FailedProbes: b.status.FailedProbes})
+	return json.Marshal(storedBaseline{Target: target, Watched: b.watched, Passed: b.passed,
+		AgentVersion: b.contents.AgentVersion, Plugins: b.contents.Plugins, Known: !b.mayHaveFailedBefore(""), FailedProbes: b.status.FailedProbes})
 }
 
 func (op *updater) baselineFile() string {
@@ -90,11 +95,16 @@ func (op *updater) recordProbeBaseline(ctx context.Context) error {
 	if current.ID == op.art.ID || status.ArtifactHash == op.art.ID {
 		return op.loadProbeBaseline(ctx)
 	}
-	if err == nil && !status.Probed && watched { // the agent has just started, as after a rollback
+	if err == nil && !status.Probed && !op.isAutomatic { // the agent has just started, as after a rollback
 		status = op.inst.rerunProbes(ctx, status)
 	}
 
 	op.probeBaseline = &probeBaseline{contents: current.Contents, status: status, watched: watched}
+	op.storeProbeBaseline(ctx)
+	return nil
+}
+
+func (op *updater) storeProbeBaseline(ctx context.Context) {
 	text, err := op.probeBaseline.format(op.art.ID)
 	if err == nil {
 		_, err = op.inst.RemoteShell.WriteFile(ctx, op.baselineFile(), text, 0o600, false)
@@ -102,7 +112,6 @@ func (op *updater) recordProbeBaseline(ctx context.Context) error {
 	if err != nil { // only a repeated update needs the file
 		op.inst.deps.Verbosef("cannot record the state of the probes: %v", err)
 	}
-	return nil
 }
 
 // forgetProbeBaseline keeps a probe that fails later from being blamed on a version that has passed.
@@ -111,6 +120,33 @@ func (op *updater) forgetProbeBaseline(ctx context.Context) error {
 		return nil
 	}
 	return op.inst.RemoteShell.Remove(ctx, false, op.baselineFile())
+}
+
+// judgeUnwatchedVersion returns an error if a requested update without Deps.RequiredUptime has broken a probe. The version stays.
+func (op *updater) judgeUnwatchedVersion(ctx context.Context) error {
+	if op.isAutomatic || op.runner.deps.RequiredUptime > 0 {
+		return nil
+	}
+	if op.probeBaseline == nil || op.probeBaseline.passed {
+		return nil
+	}
+
+	if err := op.checkNoProbeBroke(ctx); err != nil {
+		return op.withRollbackHint(err)
+	}
+
+	op.probeBaseline.passed = true
+	op.storeProbeBaseline(ctx)
+	return nil
+}
+
+// withRollbackHint leaves the decision about a broken probe to the user.
+func (op *updater) withRollbackHint(err error) error {
+	if !HasCode(err, wire.CodeProbeFailed) {
+		return err
+	}
+	machine := cmp.Or(op.inst.MachineID, "MACHINE") // a repair on the machine does not know the ID
+	return fault.Of(err).WithHint("repair the probe, or return to the previous version: fleet rollback %s", machine)
 }
 
 // checkNoProbeBroke returns an error if the update has broken a probe.

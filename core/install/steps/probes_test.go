@@ -2,8 +2,10 @@ package steps
 
 import (
 	"context"
+	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -76,4 +78,39 @@ func FuzzParseBaseline(f *testing.F) {
 			t.Errorf("%s became %s", text, again)
 		}
 	})
+}
+
+func TestUnwatchedUpdateFailsUntilItsVersionHasPassed(t *testing.T) { // R4
+	crashing := wire.AgentStatus{Probed: true, FailedProbes: []string{"till"}, Blockers: []wire.Blocker{{Code: wire.CodeProbeFailed}}}
+	for _, c := range []struct {
+		name                string
+		isAutomatic, passed bool
+		wantsHint           bool
+	}{
+		{name: "requested", wantsHint: true},
+		{name: "the probe fails later", passed: true},
+		{name: "automatic", isAutomatic: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			stored, err := (&probeBaseline{passed: c.passed}).format("v2")
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			op := updater{
+				runner:        new(Deps).NewStepRunner(""),
+				inst:          &Installation{MachineID: "m_1", Conn: toAgent{agent: probing{busy{status: crashing}, crashing}}},
+				art:           &artifact.Artifact{Manifest: new(artifact.Manifest), VendorPlugins: []wire.MachinePlugin{{Name: "probe-till"}}},
+				isAutomatic:   c.isAutomatic,
+				probeBaseline: parseBaseline(stored, "v2"),
+			}
+			err = op.judgeUnwatchedVersion(t.Context())
+			if (err != nil) != c.wantsHint {
+				t.Fatalf("got %v, want a failure: %t", err, c.wantsHint)
+			}
+			if err != nil && !strings.HasSuffix(fault.Of(err).Hint, "fleet rollback m_1") {
+				t.Errorf("got the hint %q, want the rollback", fault.Of(err).Hint)
+			}
+		})
+	}
 }

@@ -104,7 +104,7 @@ func WhyNotAcceptingWork(m wire.Machine) string {
 	case m.CloneSuspected:
 		return "two machines appear to share its identity"
 	case m.Readiness.State == wire.Blocked && blockerSummary(m.Readiness.Blockers) == wire.CodeProbeFailed:
-		return "a probe has no result yet; --accepting skips the machine, but orders sent to it still start"
+		return "a probe failed; --accepting skips the machine, but orders sent to it still start"
 	case m.Readiness.State == wire.Blocked:
 		return "it is blocked by " + DescribeReadiness(m.Readiness)
 	case !m.Accepting:
