@@ -15,6 +15,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/text/printable"
@@ -40,6 +42,24 @@ const (
 
 // KeepKeysHint is the remedy if an uninstall cannot remove the team's keys.
 const KeepKeysHint = "to uninstall and leave the keys, add --remove-keys=false"
+
+// RemoveTeamKeys removes the team's keys from the account of a deleted machine, as Uninstall would, and changes nothing else. If
+// the keys must stay, the step StepKeys is skipped, and says why.
+func (e *Env) RemoveTeamKeys(ctx context.Context, l sshlink.Link) (*wire.InstallResult, error) {
+	m := e.newLinkedMachine(l)
+	var keys *teamKeysRemover
+	disconnect, err := m.connect(ctx, func(ctx context.Context, host *installationFinder) (*steps.Installation, error) {
+		keys = e.newTeamKeysRemover(host)
+		return host.findExisting(ctx, "")
+	})
+	if err != nil {
+		return m.runner.Result, err
+	}
+	defer disconnect()
+
+	keys.ownDir = m.inst.Dirs.Data
+	return m.runner.Result, keys.run(ctx, m.runner, l.UninstallCommand())
+}
 
 // teamKeysRemover handles the authorized_keys file of one uninstall.
 type teamKeysRemover struct {

@@ -215,6 +215,8 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	w.must("fleet", "run", "-l", "role=web", "--release", "app=v1", "--script", w.saveScript("deploy.sh", "touch ~/deployed"))
 	w.must("fleet", "exec", "web", "--", "true")
 	w.shows("claimed:dana", "sessions", "web", "--since", "1h")
+	w.must("fleet", "team", "add", "lee", "--key", w.newComputer("lee").key+".pub")
+	w.must("fleet", "team", "sync", "--yes", "--authorized-keys")
 	install := func(more ...string) []string { return slices.Concat([]string{"install"}, w.dest(h, "dana"), more) }
 
 	w.fails(9, "add --replace", install("--sudo")...)
@@ -222,7 +224,8 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	w.sh(h, "root", "echo 'Defaults:dana,mo !requiretty' >>/etc/sudoers.d/defaults; mkdir -p /var/lib/fleet-agent; chown dana /var/lib/fleet-agent")
 	w.fails(9, "will not run programs from it as root", install("--sudo", "--replace")...)
 	w.sh(h, "root", "chown root /var/lib/fleet-agent")
-	w.shows("its files remain in the account dana", install("--become", "--replace")...)
+	w.shows("removed the keys of lee\nits files remain in the account dana", install("--become", "--replace")...)
+	w.nothing(h, "dana", "grep ' lee$' ~/.ssh/authorized_keys")
 	w.hasMachines(1)
 	w.shows("web: root", "exec", "-l", "role=web", "--", "id", "-un")
 	w.shows("would queue app=v1", "release", "sync", "--dry-run")

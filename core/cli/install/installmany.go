@@ -35,7 +35,6 @@ func (opts *installOptions) fanoutSpec() fanout.CommandSpec {
 // A run that fails halfway can be repeated.
 type multiHostInstall struct {
 	machineReplacer
-	env         *installenv.Env
 	linksByHost map[string][]localstate.Link
 }
 
@@ -76,7 +75,8 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		list = append(list, lookup.Machine{Name: label})
 	}
 
-	r := multiHostInstall{newMachineReplacer(e.Call, p, client, nil, &opts.catchUp), e, map[string][]localstate.Link{}}
+	r := multiHostInstall{newMachineReplacer(e.Call, p, client, nil, &opts.catchUp), map[string][]localstate.Link{}}
+	r.env = e
 	r.movesToRoot = moves
 	for _, l := range r.linksBeforeInstall {
 		r.linksByHost[l.Host] = append(r.linksByHost[l.Host], l)

@@ -202,6 +202,9 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmi
 	if err == nil {
 		n.removeOldMachineLabels(ctx, plane)
 		plane.Call.Notef("the old %s is now named %s; to delete it, run: fleet delete %s", n.name, aside, n.replacedID)
+		if n.replacedAgent.Version != "" { // an unused admission has no host
+			warnOfTeamKeysLeft(plane.Plane, n.replacedID, linkOf(plane.Plane, n.replacedID), plane.Call.Notef)
+		}
 		n.warnOfKeysLimitedToOld(plane)
 	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.replacedID, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.replacedID, n.name)
