@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
@@ -16,6 +17,7 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
 )
@@ -108,8 +110,8 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 	}
 
 	change := uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, teamKeys: opts.teamKeysChoice()}
-	if p, err := c.Factory.Plane(); err == nil && p.Team() != nil && p.Team().Settings != nil {
-		change.teamSyncsKeys = p.Team().Settings.SyncAuthorizedKeys
+	if p, err := c.Factory.Plane(); err == nil {
+		change.teamSyncsKeys = syncsAuthorizedKeys(p)
 	}
 	return opts.orderFallback.RunChange(ctx, c, sel, change)
 }
@@ -200,6 +202,9 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 
 	doc, err := in.UninstallHost(ctx, o)
 	progress.Erase()
+	if l := factory.LinkResemblingUnknownHost(c, o.Host, err); l != nil {
+		err = opts.suggestDestination(*l, o.SSHFlags, fault.Of(err))
+	}
 	if c.WantsJSON() {
 		return cmp.Or(c.PrintJSON(phrase.WithMachineRef("", "", doc)), err)
 	}
@@ -217,4 +222,25 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	warnOfLeftovers(c.Call, doc)
 	_, err = c.Stdout.Printf("%s  %s\n", o.Host, result)
 	return err
+}
+
+// suggestDestination returns the error for a HOST that seems to be a machine's name. The usual hint names the machine's ID, which
+// the same flags would turn into a HOST again, so the result does not wrap the failure.
+func (opts *uninstallOptions) suggestDestination(l localstate.Link, typed sshconfig.Flags, failure *fault.Error) error {
+	flags, _ := sshconfig.ParseFlags(l.SSHArgs) // the user's flags can replace those of a damaged link
+	if len(typed.IdentityFiles) > 0 {
+		flags.IdentityFiles = nil
+	}
+	l.SSHArgs = append(flags.Args(), typed.Args()...)
+
+	again := l.UninstallCommand()
+	if opts.acceptLostWork {
+		again = append(again, "--accept-lost-work")
+	}
+	if opts.removeKeysSet {
+		again = append(again, "--remove-keys="+strconv.FormatBool(opts.removeAuthorizedKeys))
+	}
+
+	return fault.New(failure.ExitStatus, failure.Code, "%s", failure.Msg).
+		WithHint("these flags need an SSH destination; if you meant the machine %s, run: %s", command.Quote(l.MachineName), command.Quote(again...))
 }

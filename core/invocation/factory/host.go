@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -75,31 +76,38 @@ func ResolveHostArgument(ctx context.Context, c *Call, word string, flags sshcon
 // machine. It returns all other errors unchanged. fleet only suggests the machine instead of using it, because a
 // machine can choose its own name.
 func WithMachineNameHint(c *Call, word string, err error) error {
-	if dns, ok := errors.AsType[*net.DNSError](err); !ok || dns.Name != word {
+	l := LinkResemblingUnknownHost(c, word, err)
+	if l == nil {
 		return err
+	}
+	return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s",
+		command.Quote(l.MachineName), command.Quote(l.Host), l.MachineID)
+}
+
+// LinkResemblingUnknownHost returns the link of the machine that WithMachineNameHint suggests, or nil.
+func LinkResemblingUnknownHost(c *Call, word string, err error) *localstate.Link {
+	if dns, ok := errors.AsType[*net.DNSError](err); !ok || dns.Name != word {
+		return nil
 	}
 
 	p, noPlane := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
 	if noPlane != nil {
-		return err
+		return nil
 	}
 
 	links, _ := p.Links().All() // without links, there is no hint
 	var names []string
 	for _, l := range links {
 		if l.Host == word {
-			return err // a link has this SSH destination, so it is not a mistyped machine name
+			return nil // a link has this SSH destination, so it is not a mistyped machine name
 		}
 		names = append(names, l.MachineName)
 	}
 
-	for _, name := range command.Nearest(word, names) {
-		l := links[slices.Index(names, name)]
-		return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s",
-			command.Quote(l.MachineName), command.Quote(l.Host), l.MachineID)
+	if nearest := command.Nearest(word, names); len(nearest) > 0 {
+		return &links[slices.Index(names, nearest[0])]
 	}
-
-	return err
+	return nil
 }
 
 // SSHDestinationOf returns the SSH destination of a machine for a hint, or "" if this workstation knows none.
