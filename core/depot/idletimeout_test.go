@@ -48,6 +48,11 @@ func (p pipes) dial(context.Context, string, string) (net.Conn, error) {
 }
 
 func clientOf(t *testing.T, handler http.HandlerFunc) *Client {
+	return clientThrough(t, func(dial dialFunc) dialFunc { return dial }, handler)
+}
+
+// clientThrough lets a gateway handle each new connection.
+func clientThrough(t *testing.T, gateway func(dialFunc) dialFunc, handler http.HandlerFunc) *Client {
 	open, cancel := context.WithCancel(context.Background())
 	network := pipes{make(chan net.Conn), open.Done(), cancel}
 	serve := func(w http.ResponseWriter, r *http.Request) {
@@ -59,7 +64,7 @@ func clientOf(t *testing.T, handler http.HandlerFunc) *Client {
 
 	server := &httptest.Server{Listener: network, Config: &http.Server{Handler: http.HandlerFunc(serve)}}
 	server.StartTLS()
-	client := newClient("https://depot", PinOf(server.Certificate()), Route{}, network.dial)
+	client := newClient("https://depot", PinOf(server.Certificate()), Route{}, gateway(network.dial))
 	t.Cleanup(func() {
 		client.Close()
 		server.Close()

@@ -44,7 +44,7 @@ func TestUploadWidensOnlyIfDepotResumesEachPiece(t *testing.T) {
 				client.url = "https://depot:8444"
 
 				writer := &SlotWriter{client: client, grant: &wire.DepotGrant{Token: "token"}}
-				ahead := writer.StartLookahead(t.Context(), 0, pieces, func(ctx context.Context, number int, isOptional bool) error {
+				ahead := writer.StartLookahead(t.Context(), 0, pieces, new(WidthLimit), func(ctx context.Context, number int, isOptional bool) error {
 					file, err := os.Open(path)
 					if err != nil {
 						return err

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -51,10 +50,14 @@ func initialWidth(objects int) int {
 }
 
 // dropHeadStart closes the open connection before a wide transfer, because it would fill the link and end the others' slow start.
-func (c *Client) dropHeadStart(objects int, isUpload bool) {
-	if objects > maxParallelPieces && c.allowedWidth(isUpload, false) > 1 {
-		c.Close()
+// It reports whether it did.
+func (c *Client) dropHeadStart(objects int, isUpload bool, limit *WidthLimit) bool {
+	isWide := objects > maxParallelPieces && min(c.allowedWidth(isUpload, false), limit.get()) > 1
+	if !isWide || c.sharesTransport {
+		return false
 	}
+	c.Close()
+	return true
 }
 
 // linkState is what a client has seen of its depot and the way there. It is safe for concurrent use.
@@ -63,38 +66,7 @@ type linkState struct {
 	lastActive atomic.Pointer[activityConn]
 	lastHeader atomic.Pointer[http.Header] // of a response
 	spares     spareTransports
-}
-
-// spareTransports keeps the further connections of finished transfers, so that a fetch from many machines opens them only once.
-type spareTransports struct {
-	mu   sync.Mutex
-	idle []*http.Transport
-}
-
-func (s *spareTransports) takeOrClone(main *http.Transport) *http.Transport {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	if len(s.idle) == 0 {
-		return main.Clone()
-	}
-	taken := s.idle[0]
-	s.idle = s.idle[1:]
-	return taken
-}
-
-func (s *spareTransports) put(t *http.Transport) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.idle = append(s.idle, t)
-}
-
-func (s *spareTransports) closeConnections() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, t := range s.idle {
-		t.CloseIdleConnections()
-	}
+	limit      WidthLimit // of downloads
 }
 
 // linkSample describes a link at one moment. The round trips are 0 if they are unknown.
