@@ -3,6 +3,7 @@ package file
 import (
 	"cmp"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/workstation/exclude"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -49,6 +51,23 @@ func (p copyArg) base() string {
 		return "."
 	}
 	return last
+}
+
+// excludeSources describes SRC… as the patterns of --exclude see them.
+func excludeSources(words []string) (sources []exclude.Source) {
+	for _, word := range words {
+		arg := parseCopyArg(word)
+		source := exclude.Source{Name: arg.base(), Paths: []string{arg.path}}
+		endsInDot := arg.path != "" && path.Base(arg.path) == "."
+		if source.Name == exclude.Contents && !endsInDot {
+			source.Name = exclude.NoName
+		}
+		if whole, err := filepath.Abs(arg.path); err == nil && arg.isLocal() {
+			source.Paths = append(source.Paths, whole)
+		}
+		sources = append(sources, source)
+	}
+	return sources
 }
 
 // parseCopyArgs parses and checks SRC… and DST. It does not contact any machine.

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/exclude"
 )
 
 // orderOptions holds the flags that fleet run and fleet order submit share.
@@ -94,8 +95,8 @@ func (o *orderOptions) check() error {
 		return fault.Usagef("cannot use --repair with --alone")
 	}
 
-	if err := wire.Excludes(o.exclude).Check(); err != nil {
-		return fault.Usagef("%w", err)
+	if err := o.checkExcludes(); err != nil {
+		return err
 	}
 	if err := o.phases.check(o.repair); err != nil {
 		return err
@@ -105,6 +106,14 @@ func (o *orderOptions) check() error {
 	}
 
 	return o.workDir.Check()
+}
+
+func (o *orderOptions) checkExcludes() error {
+	var sources []exclude.Source
+	for _, path := range o.fetchPaths {
+		sources = append(sources, exclude.Fetched(path, o.workDir.Dir))
+	}
+	return exclude.Check(o.exclude, sources)
 }
 
 // buildJob reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
