@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"fleet.example/fleet/core/depot/filearchive"
 )
 
 // moveWithoutOverwriting moves a file or a tree to a path that may exist. It replaces nothing and follows no link there. It
@@ -42,7 +44,22 @@ func moveDirEntries(from, to string) (differing []string, err error) {
 		return nil, err
 	}
 
+	heldBack := map[string]bool{} // databases
 	for _, entry := range entries {
+		if !entry.Type().IsRegular() || filearchive.DatabaseOf(entry.Name()) != "" {
+			continue
+		}
+		if others := otherDatabaseState(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name())); len(others) > 0 {
+			heldBack[entry.Name()] = true
+			differing = append(differing, others...)
+		}
+	}
+
+	for _, entry := range entries {
+		if heldBack[entry.Name()] || heldBack[filearchive.DatabaseOf(entry.Name())] {
+			continue
+		}
+
 		more, err := moveWithoutOverwriting(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()))
 		if err != nil {
 			return nil, err
@@ -51,6 +68,27 @@ func moveDirEntries(from, to string) (differing []string, err error) {
 	}
 
 	return differing, nil
+}
+
+// otherDatabaseState returns the files at "to" that belong to another state of the SQLite database at "from". Mixing two states
+// would destroy rows.
+func otherDatabaseState(from, to string) (others []string) {
+	if !filearchive.IsSQLite(os.Open, from, from+"-wal", from+"-journal") {
+		return nil
+	}
+
+	for _, suffix := range []string{"", "-wal", "-journal"} { // SQLite rebuilds -shm
+		have, err := os.Lstat(to + suffix)
+		if err != nil {
+			continue
+		}
+		if !have.Mode().IsRegular() {
+			others = append(others, to+suffix)
+		} else if same, _ := sameContent(from+suffix, to+suffix); !same {
+			others = append(others, to+suffix)
+		}
+	}
+	return others
 }
 
 func sameContent(a, b string) (bool, error) {

@@ -8,42 +8,22 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// CompanionSuffixes end the names of the files that belong to an SQLite database. Beside another state of it, they destroy rows.
-var CompanionSuffixes = []string{"-journal", "-wal", "-shm"}
-
 const maxReads = 4 // of a file that changes meanwhile
 
+// snapshotCommand copies a busy database in one transaction, whereas .backup starts over after each write. VACUUM INTO refuses an
+// existing file, and the timeout outlasts a writer's lock.
+const snapshotCommand = `rm -f COPY && sqlite3 FILE '.timeout 60000' "VACUUM INTO 'COPY'"`
+
 var (
-	errBusy      = errors.New("it keeps changing while it is read; fetch a snapshot that the order's command makes, as with sqlite3 FILE '.backup COPY'")
+	errBusy = errors.New("it keeps changing while it is read; instead, fetch a snapshot that the order's command makes, as with: " +
+		snapshotCommand)
 	errPostponed = errors.New("the archive is full")
 )
-
-// DatabaseOf returns the name of the database that a file would belong to, or "".
-func DatabaseOf(name string) string {
-	for _, suffix := range CompanionSuffixes {
-		if database, found := strings.CutSuffix(name, suffix); found && !strings.HasSuffix(database, "/") && DatabaseOf(database) == "" {
-			return database
-		}
-	}
-	return ""
-}
-
-// sibling returns the file whose name differs from f's only in its end, if it is to be packed.
-func (p *Packer) sibling(f source, name string) (_ source, found bool) {
-	if !strings.Contains(name, "/") || p.Exclude.Match(name, false) { // the neighbors of a fetched path were not asked for
-		return f, false
-	}
-	f.path = f.path[:strings.LastIndex(f.path, "/")] + name[strings.LastIndex(name, "/"):]
-	f.name = name
-	info, err := os.Lstat(f.path)
-	return f, err == nil && info.Mode().IsRegular()
-}
 
 // addSteady packs a file and its companions as they were at one moment, or leaves all of them out.
 func (p *Packer) addSteady(f source, mayCut bool) error {
@@ -80,13 +60,7 @@ func (p *Packer) rewind(offset int64) error {
 }
 
 func (p *Packer) addWithCompanions(f source, mayCut bool) error {
-	group := []source{f}
-	for _, suffix := range CompanionSuffixes {
-		if companion, found := p.sibling(f, f.name+suffix); found && DatabaseOf(companion.name) == f.name {
-			companion.isCompanion = true
-			group = append(group, companion)
-		}
-	}
+	group := append([]source{f}, p.companionsOf(f)...)
 	if len(group) == 1 && p.Held == nil {
 		return p.addFile(f, mayCut)
 	}
