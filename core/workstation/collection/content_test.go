@@ -199,6 +199,105 @@ func TestDatabaseAndCompanionsChangeTogether(t *testing.T) { // R62
 	}
 }
 
+func TestNamedDatabaseIsCollectedWithItsCompanions(t *testing.T) { // R62
+	need(t, "sqlite3")
+	const open = `sqlite3 m.db '.dbconfig no_ckpt_on_close on' 'pragma journal_mode=wal' 'create table if not exists t(n)' 'insert into t values (1)'`
+	s := newSite(t)
+	s.named = []string{"m.db"}
+	collectRows := func(want string) {
+		t.Helper()
+		s.collect()
+		if got := s.shell("rm -rf ../look; cp -r " + s.path("moor") + " ../look; sqlite3 ../look/m.db 'select count(*) from t'"); got != want+"\n" {
+			t.Errorf("got %q rows, want %s", got, want)
+		}
+		if idle := s.collect(); idle.FileCount != 0 {
+			t.Errorf("an idle run brought %+v", idle.Changes)
+		}
+	}
+
+	s.shell(open)
+	collectRows("1")
+	s.shell(open + "; touch -d 1970-01-02 m.db")
+	collectRows("2")
+	s.shell(open) // only the log changes
+	collectRows("3")
+	s.shell("sqlite3 m.db 'insert into t values (1)'") // the log disappears
+	collectRows("4")
+	if s.exists("moor/m.db-wal") {
+		t.Error("the former log lies beside the new database")
+	}
+}
+
+func TestMappedCompanionNeedsNoSecondRun(t *testing.T) {
+	s := newSite(t)
+	s.write("m.db", "SQLite format 3\x00")
+	s.write("m.db-shm", "old")
+	s.collect()
+
+	s.clock--
+	s.write("m.db-shm", "new") // with the same time
+	s.write("m.db", "SQLite format 3\x00 and more")
+	if s.collect().HasMore {
+		t.Error("more remains")
+	}
+	s.wantSameAsDevice()
+}
+
+func TestSourceWithOnlyLinksIsNamedOnce(t *testing.T) {
+	s := newSite(t)
+	s.shell("mkdir live; ln -s ../archive/cert.pem live/cert.pem; ln -s ../archive/key.pem live/key.pem")
+	if got := s.collect().Warnings; len(got) != 1 || !strings.HasSuffix(got[0], `["moor/data"]`) {
+		t.Errorf("got the warnings %q", got)
+	}
+	if got := s.collect().Warnings; len(got) != 0 {
+		t.Errorf("the second run got the warnings %q", got)
+	}
+}
+
+func TestGrownFileIsFoundAmongOthersThatBeginAlike(t *testing.T) {
+	s := newSite(t)
+	header := strings.Repeat("#", headBytes)
+	var former []string
+	for i := range 3 * maxLongerFiles {
+		former = append(former, fmt.Sprintf("%sold %02d", header, i))
+		s.write(fmt.Sprint(i), former[i])
+	}
+	s.collect()
+
+	for i := range former {
+		s.write(fmt.Sprint(i), fmt.Sprintf("%snewer %02d", header, i))
+	}
+	s.write("0.1", former[0]+" and its last line")
+	s.collect()
+	s.wantKept(former[1:]...)
+}
+
+// BenchmarkSaveRewrittenFiles shows that ten times the files cost about ten times as much. Put TMPDIR on tmpfs to leave out the
+// disk's flushes.
+func BenchmarkSaveRewrittenFiles(b *testing.B) {
+	for _, start := range []struct{ name, text string }{{"distinct", ""}, {"alike", strings.Repeat("#", headBytes)}} {
+		for _, count := range []int{wire.MaxHeldFiles / 10, wire.MaxHeldFiles} {
+			b.Run(fmt.Sprintf("%s/%d", start.name, count), func(b *testing.B) {
+				s := newSite(b)
+				rewrite := func() {
+					for i := range count {
+						s.write(fmt.Sprint(i), fmt.Sprintf("%s%09d", start.text, s.clock))
+					}
+				}
+				rewrite()
+				s.collect()
+
+				for b.Loop() {
+					b.StopTimer()
+					rewrite()
+					b.StartTimer()
+					s.collect()
+				}
+			})
+		}
+	}
+}
+
 func TestPrivateDirectoriesStayPrivate(t *testing.T) { // R62
 	defer syscall.Umask(syscall.Umask(0o022))
 	s := newSite(t)
