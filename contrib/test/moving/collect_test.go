@@ -168,16 +168,38 @@ func TestMachinesShareRoomInDepot(t *testing.T) { // R62
 func TestCollectingWorksWithPreviousRelease(t *testing.T) {
 	t.Parallel()
 	old := released.Latest.Need(t)
-	for _, tc := range []struct{ name, planed, agentDir string }{{"agent", "planed", old.AgentDir}, {"plane", old.Planed(), bin}} {
+	for _, tc := range []struct{ name, planed, agentDir, firstFleet string }{
+		{"agent", "planed", old.AgentDir, old.Fleet()},
+		{"plane", old.Planed(), bin, ""},
+	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newWorldOf(t, tc.planed, withoutBlockers(t, tc.agentDir))
-			w.addressedAgent("box")
+			box := w.addressedAgent("box")
 			w.startDepot()
-			collect := []string{"run", "box", "--fetch", "/etc/passwd", "--to", w.root + "/copy", "--only-new"}
+			w.must("/usr/bin/env", "sh", "-ec", "cd "+w.root+`; mkdir data; seq 300 >data/a; seq 300 >data/b
+				for db in m.db data/m.db; do
+					sqlite3 $db '.dbconfig no_ckpt_on_close on' 'pragma journal_mode=wal' 'create table t(n)' 'insert into t values (42)'
+				done
+				touch -t 202001010000 m.db* data/*`)
+			collect := []string{"run", "-n", "box", "--fetch", w.root + "/data", "--fetch", w.root + "/m.db", "--to", w.root + "/copy", "--only-new"}
+
+			w.fleet = tc.firstFleet
 			w.must("fleet", collect...)
+			w.fleet = ""
 			w.fails(0, "for 0 files", collect...)
-			if tc.name == "agent" {
-				w.fails(3, "the agent of box is too old", append(collect, "--exclude", "x")...)
+			if tc.name != "agent" {
+				return
+			}
+
+			t.Log("the first quiet run after the agent's update succeeds, and brings the named database's log")
+			box.stop()
+			w.agentd = withoutBlockers(t, bin)
+			box.start()
+			if out, errOut, exit := w.run("", "fleet", append(collect, "-q")...); exit != 0 || out+errOut != "" {
+				t.Fatalf("got exit %d and %q", exit, out+errOut)
+			}
+			if got := w.must("/usr/bin/env", "sqlite3", w.root+"/copy/box/m.db", "select n from t"); got != "42\n" {
+				t.Errorf("got the rows %q", got)
 			}
 		})
 	}
@@ -193,7 +215,7 @@ func TestCollectingRunsCommandAndKeepsSourcesApart(t *testing.T) { // R62
 	t.Log("a command makes a snapshot, and patterns leave files out")
 	w.must("/usr/bin/env", "sqlite3", w.root+"/live.db", "create table t(n); insert into t values (42)")
 	w.must("/usr/bin/env", "sh", "-ec", "cd "+w.root+"; mkdir -p data/cache blog/data; touch data/a.tmp data/cache/b; echo blog >blog/data/log")
-	w.must("fleet", collect("/data", "--exclude", "*.tmp", "--exclude", "cache/", "--", "sqlite3", w.root+"/live.db", ".backup "+w.root+"/data/m.db")...)
+	w.must("fleet", collect("/data", "--exclude", "*.tmp", "--exclude", "cache/", "--", "sqlite3", w.root+"/live.db", "VACUUM INTO '"+w.root+"/data/m.db'")...)
 	w.wantText(w.must("/usr/bin/env", "sqlite3", w.root+"/copy/moor/data/m.db", "select n from t"), "42")
 	if got := must(filepath.Glob(w.root + "/copy/moor/data/*")); len(got) != 1 {
 		t.Errorf("got %q, want only the snapshot", got)
