@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // limitsArg is the flag that makes agentd-shim set resource limits and then execute a command. The session host
@@ -43,6 +44,6 @@ func execLimited(text, program string, argv []string) (exit int) {
 		err = StartLikeShell(program, argv, Exec)
 	}
 
-	fmt.Fprintf(os.Stderr, "cannot start the command: %v\n", err)
+	fmt.Fprintf(os.Stderr, "cannot start the command: %s\n", printable.Line(err.Error()))
 	return startFailureExit(err).Code
 }

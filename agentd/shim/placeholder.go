@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // Time limits and signals need a process, but a command's program or directory may be on a network share that responds late
@@ -224,7 +225,7 @@ func placeholderMain(args []string) (exit int) {
 	if plan.ReportsFailure {
 		report.WriteString(plan.FailureExit.StartError)
 	} else {
-		fmt.Fprintln(os.Stderr, "fleet:", plan.FailureExit.StartError)
+		fmt.Fprintln(os.Stderr, "fleet:", printable.Line(plan.FailureExit.StartError))
 	}
 	return plan.FailureExit.Code
 }
