@@ -235,6 +235,7 @@ func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time
 
 	step := h.shimStep(name)
 	step.Timeout = limit
+	step.FlushesOnSuccess = h.sessionConfig.FlushesOnSuccess && name == wire.PhaseScript
 	return step.Run(ctx, h.shimPath, cmd)
 }
 

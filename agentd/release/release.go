@@ -3,8 +3,9 @@
 //
 // # Invariants
 //
-//  1. A version becomes current only after the session of its order has succeeded. The number of a release never falls,
-//     and neither does that of its entry, unless the device gets a new ID (see former.go).
+//  1. A version becomes current only after the session of its order has succeeded, and has flushed the local file
+//     systems (see shim.Config.FlushesOnSuccess). The number of a release never falls, and neither does that of its entry,
+//     unless the device gets a new ID (see former.go).
 //  2. A release has at most one attempt at a time, so an order is judged against a number that stays while it runs.
 //  3. A current version has the check that its order brought, or none.
 //

@@ -31,6 +31,8 @@ type Order struct {
 	CarrierPlan []byte
 	// HasPhases means that the session must survive a boot, so it needs room in the data directory.
 	HasPhases bool
+	// FlushesOnSuccess is as in shim.Config.
+	FlushesOnSuccess bool
 	// Relay is set if the session holds a relay.
 	Relay *Relay
 	// BeforeCreate is called just before the session is created. If it returns an error, the session is not

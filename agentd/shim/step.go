@@ -35,6 +35,8 @@ type Step struct {
 	Timeout       time.Duration `json:"Timeout"` // 0 means no limit
 	// Repeatable means that the step can run again freely. Its result is not recorded, so it writes nothing to the disk.
 	Repeatable bool `json:"Repeatable"`
+	// FlushesOnSuccess is as in Config.
+	FlushesOnSuccess bool `json:"Flushes,omitempty"`
 }
 
 func (s Step) resultPath() string { return filepath.Join(s.SessionDir, PhasesDir, s.Name+".result") }
@@ -118,7 +120,12 @@ func stepMain(text string, argv []string) (exit int) {
 		return 126
 	}
 	syscall.CloseOnExec(resultFD)
-	r := s.supervise(argv)
+	caught := catchSignals()
+	r := s.supervise(caught, argv)
+	if s.FlushesOnSuccess && r.ExitCode == 0 {
+		flushLocalFileSystems(ownProgram(), caught, os.Getenv("HOME"), s.SessionDir)
+	}
+
 	if !s.Repeatable {
 		r.Write(s.resultPath()) // if the disk refuses it, the pipe still has it
 	}
@@ -126,8 +133,7 @@ func stepMain(text string, argv []string) (exit int) {
 	return r.ExitCode
 }
 
-func (s Step) supervise(argv []string) Result {
-	caught := catchSignals()
+func (s Step) supervise(caught caughtSignals, argv []string) Result {
 	becomeSubreaper()
 	ReserveThreads(spareThreads)
 	syscall.CloseOnExec(stopFD)

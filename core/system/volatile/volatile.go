@@ -1,4 +1,5 @@
-// Package volatile finds out from Linux's table of mounts whether the next boot will undo the changes to a directory.
+// Package volatile finds out from Linux's table of mounts whether the next boot will undo the changes to a directory, and
+// which file systems keep their changes on a local disk.
 //
 // It reports only what it can see: a file system in memory, or an overlay whose upper layer is in memory. The overlay of
 // a container has its upper layer outside the container, and counts as persistent. The package changes nothing, and must
@@ -12,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -40,7 +40,7 @@ type mountTable struct {
 	deviceOf      func(path string) string // MAJOR:MINOR, or ""
 }
 
-type mount struct{ point, fsType, source, options string }
+type mount struct{ device, point, fsType, source, options string }
 
 func (s mountTable) whyVolatile(dir string) string {
 	m := s.mountOf(dir)
@@ -58,14 +58,28 @@ func (s mountTable) whyVolatile(dir string) string {
 // mountOf returns the zero mount if the path is unknown.
 func (s mountTable) mountOf(path string) mount {
 	device := s.deviceOf(path)
-	for line := range strings.Lines(s.mountInfo) {
-		before, after, _ := strings.Cut(line, " - ")
-		fields, system := strings.Fields(before), strings.Fields(after)
-		if len(fields) >= 5 && len(system) == 3 && fields[2] == device {
-			return mount{point: fields[4], fsType: system[0], source: system[1], options: system[2]}
+	for _, m := range s.mounts() {
+		if m.device == device {
+			return m
 		}
 	}
 	return mount{}
+}
+
+func (s mountTable) mounts() (all []mount) {
+	for line := range strings.Lines(s.mountInfo) {
+		before, after, _ := strings.Cut(line, " - ")
+		fields, system := strings.Fields(before), strings.Fields(after)
+		if len(fields) >= 5 && len(system) == 3 {
+			all = append(all, mount{device: fields[2], point: unescape(fields[4]), fsType: system[0], source: system[1], options: system[2]})
+		}
+	}
+	return all
+}
+
+// unescape decodes a path in the table, where the kernel writes a space as \040.
+func unescape(path string) string {
+	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(path)
 }
 
 // bootsWithRAMOverlay knows the initial RAM disks of systemd, Raspberry Pi OS and Ubuntu, which can hide the upper layer.
@@ -85,8 +99,7 @@ func (m mount) inMemory() bool {
 func (m mount) upperDir() string {
 	for option := range strings.SplitSeq(m.options, ",") {
 		if dir, ok := strings.CutPrefix(option, "upperdir="); ok && filepath.IsAbs(dir) {
-			dir, _ = strconv.Unquote(`"` + dir + `"`) // the kernel writes a space as \040
-			return dir
+			return unescape(dir)
 		}
 	}
 	return ""
