@@ -53,14 +53,15 @@ func (w *world) restartOldPipeline() {
 	ci := old.author
 	w.publish(ci, logger, allLoggers, "")
 	newer := *w.latest(logger)
-	w.exits(0, ci, w.publication(ci, &old), "will be downgraded from "+newer.name+" to the earlier version "+old.name)
+	w.declines(ci, w.publication(ci, &old), "--yes")
+	w.exits(0, ci, w.publication(ci, &old)+" --yes", "will be downgraded from "+newer.name+" to the earlier version "+old.name)
 
 	p := w.anyone(administrator, member)
 	w.mustf(p, "fleet release back logger")
 	w.requireNoOrders(fault.Refused, ci, w.publication(ci, &old), p.name+" rolled back")
-	w.mustf(p, "%s", w.publication(p, &old))
-	w.exits(0, ci, w.publication(ci, &newer))
-	w.exits(0, ci, w.publication(ci, &old)) // a member has brought it back
+	w.mustf(p, "%s --yes", w.publication(p, &old))
+	w.exits(0, ci, w.publication(ci, &newer)+" --yes")
+	w.exits(0, ci, w.publication(ci, &old)+" --yes") // a member has brought it back
 	w.returnTo(&old, allLoggers)
 }
 

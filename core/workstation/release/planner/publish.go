@@ -21,7 +21,7 @@ type Publication struct {
 	Machines         history.Selection
 	RemoveUnselected bool   // machines outside the selection leave the release
 	AcceptGap        bool   // publish although the depot lacks a version
-	ScopeDigest      []byte // see history.VersionDoc; only FindRepeatedRevision needs it
+	ScopeDigest      []byte // see history.VersionDoc; only needed if the version's name is known
 	Options
 }
 
