@@ -84,6 +84,21 @@ func TestGateNewCreatesPrivateFileOnce(t *testing.T) { // R26
 	}
 }
 
+func TestSecondGateTokenNeedsVersion(t *testing.T) { // R26
+	t.Parallel()
+	dir := t.TempDir()
+	succeed(t, os.WriteFile(dir+"/notes", []byte("1 line\n"), 0o600))
+	mustPlaned(t, "gate", "new", dir+"/gate.token")
+	if got := valueOf(t, dir+"/gate.token").Version; got != 1 {
+		t.Errorf("the first token: got version %d, want 1", got)
+	}
+
+	if _, errOut, exit := planed(t, "gate", "new", dir+"/gate.new"); exit != 2 || !strings.Contains(errOut, "fleet rotate gate --status") {
+		t.Errorf("a second token: got exit %v, stderr %q; want exit 2 and a hint with fleet rotate gate --status", exit, errOut)
+	}
+	mustPlaned(t, "gate", "new", dir+"/gate.new", "--version", "2")
+}
+
 func TestServeRefusesUnusableGateToken(t *testing.T) { // R24, R26
 	t.Parallel()
 	dir := t.TempDir()

@@ -20,8 +20,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -84,6 +86,35 @@ func CreateFile(path string, version int64) error {
 		return fmt.Errorf("%s already exists", path)
 	}
 	return err
+}
+
+// FindFileBeside returns the path of another file in path's directory that holds a gate token, or "". It skips the files that
+// it cannot read. It also returns "" if path exists, which CreateFile reports.
+func FindFileBeside(path string) string {
+	if _, err := os.Lstat(path); err == nil {
+		return ""
+	}
+
+	dir := filepath.Dir(path)
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if other := filepath.Join(dir, e.Name()); holdsToken(other) {
+			return other
+		}
+	}
+	return ""
+}
+
+// holdsToken accepts any owner and mode, unlike readToken, because root may be writing a token for the plane's account.
+func holdsToken(path string) bool {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() || info.Size() > maxFile {
+		return false
+	}
+
+	text, _ := os.ReadFile(path)
+	g, err := wire.ParseGateFile(string(textfile.Decode(text)))
+	return err == nil && strings.HasPrefix(g.Value, prefix)
 }
 
 func readToken(path string) (*token, error) {
