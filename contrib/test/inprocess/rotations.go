@@ -60,6 +60,7 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 	end := func(state string, version int64) {
 		r.State, r.Step, r.Version, r.EndedAt, r.RefusalProvedAt = state, "", version, clitest.At("2026-01-02T03:05:00Z"), clitest.At("2026-01-02T03:04:59Z")
 		r.WaitingFor, r.Stragglers = "", []wire.RotationStraggler{}
+		r.RollingBack = state != wire.RotationDone
 	}
 
 	mux.HandleFunc("GET "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, _ *http.Request) {

@@ -39,12 +39,20 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 		w.Printf("waiting for %s\n", r.WaitingFor)
 	}
 	if r.RefusalProvedAt != nil {
-		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.RefusalProvedAt.DisplayLocal())
+		w.Printf("a self-test at %s confirmed that the plane refuses version %d\n", r.RefusalProvedAt.DisplayLocal(), refusedVersion(r))
 	}
 
 	showStragglers(w, "straggler", r.Stragglers)
 	showStragglers(w, "missed", r.MissedDrill)
 	return nil
+}
+
+// refusedVersion returns the version that the rotation has retired. Someone may have replaced its successor by hand since.
+func refusedVersion(r wire.MaterialRotation) int64 {
+	if r.RollingBack {
+		return r.ToVersion
+	}
+	return r.FromVersion
 }
 
 // describeRotationStep describes a rotation on one line.
