@@ -49,8 +49,17 @@ func AwaitAnswer(
 		o.Notef("waiting: %s", DescribeWhenMachineAnswers(m))
 	}
 	m, err := PollUntil(ctx, m, answered, "done", limit, fetch)
+	if err != nil && ctx.Err() != nil {
+		return WithRequestStillOpen(err)
+	}
 	if f := fault.Of(err); f != nil && f.ExitStatus == fault.NotYet {
 		return fault.New(f.ExitStatus, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.DisplayName(), DescribeWhenMachineAnswers(m))
 	}
 	return err
+}
+
+// WithRequestStillOpen adds to the error of an interrupted wait that the machine will answer anyway.
+func WithRequestStillOpen(interrupt error) error {
+	f := fault.Of(interrupt)
+	return fault.New(f.ExitStatus, f.Code, "%s; the request is still open, so the machine will carry it out", f.Msg)
 }
