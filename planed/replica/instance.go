@@ -139,13 +139,21 @@ func (m *Instance) readReports(ctx context.Context) (all []admin.Replica, revisi
 		if err := json.Unmarshal(plain, &r); err != nil {
 			return nil, nil, err
 		}
-		if r.State == admin.ReplicaServing && time.Since(r.ReportedAt.Time) > rotation.ReplicaTTL {
-			r.State = admin.ReplicaSilent
-		}
-		all, revisions[r.Name] = append(all, r), record.Revision
+		all, revisions[r.Name] = append(all, withoutStaleClaims(r, time.Now())), record.Revision
 	}
 
 	return all, revisions, err
+}
+
+// withoutStaleClaims returns what a stored report still says about its replica.
+func withoutStaleClaims(r admin.Replica, now time.Time) admin.Replica {
+	switch {
+	case r.State == admin.ReplicaStopped: // its last report can name the work that the shutdown cancelled
+		r.WaitingFor = []string{}
+	case r.State == admin.ReplicaServing && now.Sub(r.ReportedAt.Time) > rotation.ReplicaTTL:
+		r.State = admin.ReplicaSilent
+	}
+	return r
 }
 
 // exchangeReports reads the other replicas' status reports and publishes this replica's own.

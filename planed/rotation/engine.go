@@ -218,7 +218,9 @@ func (e *Engine) RunPass(ctx context.Context) (running bool) {
 	defer cancel()
 	for {
 		s, moved, err := e.advanceOnce(ctx)
-		e.recordPassResult(err)
+		if !errors.Is(ctx.Err(), context.Canceled) { // a shutdown is no fault of the store
+			e.recordPassResult(err)
+		}
 		if !moved || err != nil {
 			return s.Running()
 		}
