@@ -3,12 +3,14 @@ package postgres
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -79,6 +81,11 @@ func wrapDBError(err error) error {
 			isPermanent: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
 	}
 
+	failedVerification := errors.As(err, new(*tls.CertificateVerificationError)) // sslmode=verify-ca returns bare x509 errors
+	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok && e.Reason == x509.Expired {
+		return &dbError{cause: certificateDateError(e.Cert), isPermanent: failedVerification, connLost: !failedVerification}
+	}
+
 	why := "the connection failed"
 	var errno syscall.Errno
 	switch {
@@ -86,7 +93,7 @@ func wrapDBError(err error) error {
 		return &dbError{cause: context.Canceled}
 	case errors.As(err, new(pgx.ScanArgError)):
 		return &dbError{cause: errors.New("the database has an unexpected table layout"), isPermanent: true}
-	case errors.As(err, new(*tls.CertificateVerificationError)):
+	case failedVerification:
 		return &dbError{cause: errUntrustedServer, isPermanent: true}
 	case errors.As(err, new(*net.DNSError)):
 		why = "cannot resolve its host name"
@@ -101,6 +108,19 @@ func wrapDBError(err error) error {
 	}
 
 	return &dbError{cause: errors.New("cannot reach the database: " + why), connLost: true}
+}
+
+// certificateDateError describes a certificate of the database, or of its CA, that is outside its period of validity.
+func certificateDateError(cert *x509.Certificate) error {
+	subject := "the database's certificate"
+	if cert.IsCA {
+		subject = "a CA certificate of the database"
+	}
+
+	if time.Now().Before(cert.NotBefore) {
+		return fmt.Errorf("%s is not valid before %s UTC; check this host's clock", subject, cert.NotBefore.UTC().Format(time.DateTime))
+	}
+	return fmt.Errorf("%s expired at %s UTC; renew it, or check this host's clock", subject, cert.NotAfter.UTC().Format(time.DateTime))
 }
 
 func hasSQLState(err error, codes ...string) bool {
