@@ -446,5 +446,5 @@ func (s *syncRun) describeSignerChanges(id string) string {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
 		return audienceKey.Value != "" && !key.IsValidOnMachine(audienceKey.Value) && !isReported
 	})
-	return team.DescribeSignerChanges(list, s.opts.RemoveOtherSigners, report, s.namesByFingerprint)
+	return team.DescribeSignerChanges(list, s.ListChain, s.opts.RemoveOtherSigners, report, s.namesByFingerprint)
 }

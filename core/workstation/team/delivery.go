@@ -77,19 +77,29 @@ func (d ListDelivery) OrderUpdateSince(known teamlist.Digest) (text []byte, need
 }
 
 // DescribeSignerChanges describes how sending a member list would change a machine's signers, judging by the machine's last
-// report. "names" maps fingerprints to user names.
-func DescribeSignerChanges(list signerfile.TeamList, exact bool, report wire.MachineSigners, names map[string]string) string {
+// report. "chain" is nil for a team without one, and "names" maps fingerprints to user names.
+func DescribeSignerChanges(
+	list signerfile.TeamList, chain *teamlist.Membership, exact bool, report wire.MachineSigners, names map[string]string,
+) string {
 	if report.CheckInAgeS == nil || report.Incomplete {
 		return "the signers are not known"
 	}
 
-	var added, removed, kept []string
+	reportedKeys := keysOfReportedList(chain, report)
+	var added, removed, kept, changed, resent []string
 	for _, key := range list.Signers {
 		has := func(r wire.ReportedSigner) bool {
 			return r.Fingerprint == key.Fingerprint && (r.Kind == key.Kind() || r.Kind == wire.SignerUnstated)
 		}
-		if !slices.ContainsFunc(report.Signers, has) {
+
+		before, isKnown := teamlist.FindKey(reportedKeys, key.Fingerprint)
+		switch {
+		case !slices.ContainsFunc(report.Signers, has):
 			added = append(added, key.Comment)
+		case isKnown && !before.SameRights(key):
+			changed = append(changed, key.Comment)
+		case !isKnown && key.Limits != nil: // a report has only the kind of each key
+			resent = append(resent, key.Comment)
 		}
 	}
 
@@ -106,16 +116,32 @@ func DescribeSignerChanges(list signerfile.TeamList, exact bool, report wire.Mac
 	}
 
 	var parts []string
-	verbs := []string{"add ", "remove ", "keep the other signer "}
+	verbs := []string{"add ", "remove ", "keep the other signer ", "change the limits of ", "send the current limits of "}
 	if list.ReplaceOtherChain {
 		verbs[2] = "remove (if the previous team added it) "
 	}
 
-	for i, people := range [][]string{added, removed, kept} {
+	for i, people := range [][]string{added, removed, kept, changed, resent} {
 		if len(people) > 0 {
 			parts = append(parts, verbs[i]+strings.Join(people, ", "))
 		}
 	}
 
 	return cmp.Or(strings.Join(parts, "; "), "no difference")
+}
+
+// keysOfReportedList returns the keys of the member list that a machine has, or nil if that list is unknown.
+func keysOfReportedList(chain *teamlist.Membership, report wire.MachineSigners) []teamlist.Key {
+	if chain == nil || report.TeamReport == nil {
+		return nil
+	}
+
+	switch reported := chain.List(teamlist.Digest(report.TeamReport.MemberListDigest)); {
+	case reported == nil:
+		return nil
+	case reported.Digest == chain.CurrentList.Digest:
+		return chain.Keys
+	default:
+		return reported.Keys()
+	}
 }

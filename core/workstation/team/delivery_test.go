@@ -1,9 +1,14 @@
 package team
 
 import (
+	"bytes"
+	"crypto/ed25519"
 	"testing"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -39,8 +44,40 @@ func TestDifference(t *testing.T) {
 		"another signer":        {report("dana", "zed"), false, "keep the other signer zed"},
 		"another signer, exact": {report("dana", "zed"), true, "remove zed"},
 	} {
-		if got := DescribeSignerChanges(list, test.exact, test.report, nil); got != test.want {
+		if got := DescribeSignerChanges(list, nil, test.exact, test.report, nil); got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func TestDifferenceIncludesLimits(t *testing.T) {
+	key, err := ssh.NewPublicKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{1}, ed25519.SeedSize)).Public())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	allowing := func(command string) teamlist.Roster {
+		signer := signerfile.FullAccessSigner(key)
+		signer.OrdersOnly = true
+		signer.Limits = &wire.SignerLimits{AllowedCommands: [][]string{{command}}}
+		return teamlist.Roster{Members: []teamlist.Member{{Name: "ci", Keys: []string{teamlist.Key{Signer: signer}.SignerFileLine()}}}}
+	}
+	chain := chainOf(t, allowing("true"), allowing("uptime"))
+	list := signerfile.TeamList{Signers: chain.Signers()}
+
+	report := wire.MachineSigners{CheckInAgeS: new(1.0)}
+	for _, s := range list.Signers {
+		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: s.Fingerprint, Kind: s.Kind()})
+	}
+
+	for digest, want := range map[teamlist.Digest]string{
+		chain.CurrentList.FirstListDigest(): "change the limits of ci",
+		chain.CurrentList.Digest:            "no difference",
+		"unknown":                           "send the current limits of ci",
+	} {
+		report.TeamReport = &wire.TeamReport{MemberListDigest: string(digest)}
+		if got := DescribeSignerChanges(list, chain, false, report, nil); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
