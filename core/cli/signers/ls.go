@@ -231,7 +231,8 @@ func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 			c.Notef("%s has no signers (as of %s)", d.DisplayName(), doc.describeAge())
 		}
 
-		if !many && slices.ContainsFunc(doc.Signers, listedSigner.hasUnknownLimits) {
+		hasUnknownLimits := !many && slices.ContainsFunc(doc.Signers, listedSigner.hasUnknownLimits)
+		if hasUnknownLimits && factory.CallOf(c).Factory.MayRunAnyCommand() {
 			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
 		}
 

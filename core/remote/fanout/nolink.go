@@ -37,7 +37,7 @@ var withoutSSHHints = map[string]string{
 func NoSSHDestinationError(c *factory.Call, m lookup.Machine) error {
 	name := command.Quote(m.DisplayName())
 	hint := "fleet host link " + name + " HOST"
-	if c.FullCommandName() == "proxy show" { // a machine behind a proxy often has no SSH at all
+	if c.FullCommandName() == "proxy show" && c.Factory.MayRunAnyCommand() { // a machine behind a proxy often has no SSH at all
 		hint = "to show the proxy without SSH: " + command.Quote("fleet", "run", m.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" proxy show`)
 	}
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -31,6 +32,17 @@ func (s Login) HasLimitedKey() bool {
 	}
 	_, key := s.plane.Team().KeyHolder(s.KeyFingerprint())
 	return key != nil && key.Limited
+}
+
+// MayRunAnyCommand reports false if the key of the last login is a key of the team that may run only certain commands. A hint
+// must then suggest no order.
+func (s Login) MayRunAnyCommand() bool {
+	if !s.HasLimitedKey() {
+		return true
+	}
+	_, key := s.plane.Team().KeyHolder(s.KeyFingerprint())
+	signer, err := teamlist.ParseSignerLine(key.SignerLine)
+	return err == nil && !signer.HasAllowlist()
 }
 
 // Save stores a new login session. "key" is the fingerprint of the SSH key that logged in.
