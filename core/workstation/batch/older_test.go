@@ -1,11 +1,14 @@
 package batch
 
 import (
+	"encoding/json"
+	"net/http"
 	"reflect"
 	"slices"
 	"testing"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
@@ -35,7 +38,7 @@ func TestOldAgentGetsOnlyWhatItsUpgradeNeeds(t *testing.T) {
 	} {
 		c.job.Work.Argv = []wire.Exact{"up.sh"}
 		po := &PendingOrder{job: &c.job, agent: c.agent}
-		(&Plan{client: newBench(t, 0).Client, Pending: []*PendingOrder{po}}).skipUnsupportedAgents()
+		(&Plan{client: newBench(t, 0).Client, Pending: []*PendingOrder{po}}).skipUnsupportedAgents(t.Context())
 
 		o := buildOrder(po, 0, noon)
 		got := "command"
@@ -69,5 +72,24 @@ func TestOldAgentGetsNoFieldThatItDoesNotKnow(t *testing.T) {
 		if got, want := po.isSupported(), slices.Contains(knownSinceBatches, field.Name); got != want {
 			t.Errorf("an old agent gets Work.%s: got %t, want %t", field.Name, got, want)
 		}
+	}
+}
+
+func TestDeletedMachineIsNotCalledTooOld(t *testing.T) {
+	b := newBench(t, 1)
+	gone := b.machines[0]
+	b.older = []string{gone.ID}
+	b.get = func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusGone)
+		json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeDeleted, DeletedMachine: &wire.Deleted{Machine: gone.ID}}})
+	}
+
+	job := &Job{Work: orderspec.Work{IsRepair: true}}
+	pending, err := (&Plan{client: b.Client}).prepareRelayOrders(t.Context(), job, b.machines)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := pending[0].SkipErr; fault.CodeOf(got) != wire.CodeDeleted {
+		t.Errorf("got %v, want the deletion", got)
 	}
 }
