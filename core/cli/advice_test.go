@@ -45,7 +45,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
 		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernClock, wire.ConcernOldAgent, wire.ConcernStuck,
-		wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived} {
+		wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived, wire.ConcernNameTaken} {
 		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, FirstMachines: box})
 	}
 

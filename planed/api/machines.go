@@ -111,7 +111,8 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
 		By: by, Installation: inst, CredentialDigest: cred, Name: req.MachineName, Labels: req.Labels,
-		InstallScope: req.InstallScope, ServiceManager: req.ServiceManager, AdvanceExpiresAt: expires, JoinToken: joinToken, FormerIdentity: again,
+		NeedsFreeName: c.r.URL.Query().Get(wire.QueryFreeName) == "true",
+		InstallScope:  req.InstallScope, ServiceManager: req.ServiceManager, AdvanceExpiresAt: expires, JoinToken: joinToken, FormerIdentity: again,
 	}, a.Now())
 	if err != nil {
 		return err

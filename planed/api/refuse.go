@@ -82,6 +82,9 @@ func (a *API) errorResponse(err error) (int, wire.ErrorDetail) {
 			Message: err.Error(),
 			Hint:    "check its progress with fleet rotate gate --status, or cancel it with fleet rotate gate --abort",
 		}
+	case errors.As(err, new(*store.NameTakenError)):
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeNameTaken, Message: err.Error(),
+			Hint: "repeat the command with another name, or with that machine's name and --replace for new hardware"}
 	case errors.Is(err, machine.ErrCloneSuspected):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "shut down the copy, then rotate the machine by name, without --older-than"}

@@ -34,9 +34,13 @@ func (l Log) Close(row *machine.Row, now time.Time) Deleted {
 	if len(l.Entries) > 0 { // short-lived machines without events must not displace the others
 		l.add(Entry{Kind: wire.EventDeleted, AtUnix: now.Unix()})
 	}
-	last := wire.FormerMachine{ID: row.ID, Name: row.Name, Owner: row.Owner, Labels: maps.Clone(row.Labels), DeletedAt: wire.Time{Time: now}}
+	last := wire.FormerMachine{ID: row.ID, Name: row.Name, Owner: row.Owner, Labels: maps.Clone(row.Labels), DeletedAt: wire.Time{Time: now},
+		Replaced: row.Replaced}
 	return Deleted{last, l}
 }
+
+// IsWorthKeeping reports whether the record has events, or may be the link between a device's predecessor and its successor.
+func (d Deleted) IsWorthKeeping() bool { return len(d.Log.Entries) > 0 || d.Machine.Replaced != nil }
 
 // StoredDeletion describes a stored Deleted.
 type StoredDeletion struct {

@@ -28,6 +28,12 @@ func (r *Row) allBlockers() []wire.Blocker {
 			Remedy: "run fleet rotate MACHINE --wait"})
 	}
 
+	if r.NamedBy == NameWasTaken {
+		all = append(all, wire.Blocker{Code: wire.ConcernNameTaken, Severity: wire.SeverityWarn,
+			Detail: "the machine is unnamed, because another machine had the name of its host",
+			Remedy: "run fleet rename " + r.ID + " NAME"})
+	}
+
 	if r.Reported.IsTooOld() {
 		all = append(all, wire.Blocker{Code: wire.ConcernOldAgent, Severity: wire.SeverityWarn,
 			Detail: "the agent is too old for most commands", Remedy: "run fleet update MACHINE --or-order"})

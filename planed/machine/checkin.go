@@ -33,6 +33,8 @@ type CheckIn struct {
 	// CloneDetected is true if two machines appear to share this identity (see CloneDetector). IsOutOfOrder is true if the
 	// check-in arrived after a newer one from the same agentd process (see CheckInSequence). The store sets both fields.
 	CloneDetected, IsOutOfOrder bool
+	// NameIsTaken is true if another machine has the name that Row.NameToCheck returns. The store sets it.
+	NameIsTaken bool
 	// GateTokenVersion is the version of the presented gate token, 0 for none. GateTokenRetiring is true if the
 	// plane will soon refuse this version.
 	GateTokenVersion  int64
@@ -116,7 +118,7 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 
 	h.Events = append(h.Events, r.versionAndSignerEvents(&before, c.At)...)
 	r.clearEchoedRequests(body.EchoedRequests)
-	if ev := r.adoptNameIfUnnamed(body.HostName, c.At); ev != nil {
+	if ev := r.adoptNameIfUnnamed(body.HostName, c.NameIsTaken, c.At); ev != nil {
 		h.Events = append(h.Events, *ev)
 	}
 
@@ -283,7 +285,16 @@ func (r *Row) clearEchoedRequests(echo wire.Requests) {
 	}
 }
 
-func (r *Row) adoptNameIfUnnamed(suggested string, now time.Time) *audit.Event {
+// NameToCheck returns the name that a check-in with this host name would give the machine, if that name must be free.
+// Otherwise it returns "".
+func (r *Row) NameToCheck(host string) string {
+	if !r.NeedsFreeName || r.NamedBy != NamedByNobody {
+		return ""
+	}
+	return NameFromHostname(host)
+}
+
+func (r *Row) adoptNameIfUnnamed(suggested string, isTaken bool, now time.Time) *audit.Event {
 	if r.NamedBy != NamedByNobody {
 		return nil
 	}
@@ -291,6 +302,13 @@ func (r *Row) adoptNameIfUnnamed(suggested string, now time.Time) *audit.Event {
 	if name == "" {
 		return nil
 	}
+
+	r.NeedsFreeName = false
+	if isTaken {
+		r.NamedBy = NameWasTaken
+		return nil
+	}
+
 	r.Name, r.NamedBy = name, NamedByMachine
 	ev := r.event(now, r.actor(), "machine.name", map[string]string{"to": name})
 	return &ev

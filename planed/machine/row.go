@@ -34,6 +34,8 @@ const (
 	NamedByNobody  NamedBy = ""
 	NamedByMachine NamedBy = "machine" // the name is the first usable host name that the machine reported
 	NamedByPerson  NamedBy = "person"  // a person chose the name, so reported host names never override it
+	// NameWasTaken marks a machine that stays unnamed until a person names it, because another machine had the name that it suggested.
+	NameWasTaken NamedBy = "taken"
 )
 
 // Row is everything that the plane stores about a machine.
@@ -42,7 +44,9 @@ type Row struct {
 	Owner               string // a person's name
 	Name                string
 	NamedBy             NamedBy
+	NeedsFreeName       bool // the machine must not adopt a name that another machine has
 	Labels              map[string]string
+	Replaced            *wire.Replacement // set while the machine has the label replaced-by
 	AdmittedAt          time.Time
 	AdvanceAdmission    AdvanceAdmission
 	InstallationDigest  secret.Digest
@@ -252,6 +256,7 @@ type Admission struct {
 	Installation     secret.Digest
 	CredentialDigest secret.Digest
 	Name             string
+	NeedsFreeName    bool // neither Name nor a later suggestion may be another machine's name
 	Labels           map[string]string
 	InstallScope     string
 	ServiceManager   string
@@ -303,6 +308,8 @@ func (r *Row) applyAdmission(a Admission) {
 	if a.Name != "" {
 		r.Name, r.NamedBy = a.Name, NamedByPerson
 	}
+	r.NeedsFreeName = a.NeedsFreeName && r.NamedBy == NamedByNobody
+
 	if len(a.Labels) > 0 {
 		r.setLabels(maps.Clone(a.Labels))
 	}
@@ -422,6 +429,7 @@ func (r *Row) MakeTombstone(by Requester, now time.Time) ([]audit.Event, error) 
 	r.AdvanceAdmission = AdvanceAdmission{}
 	r.Labels, r.Reported, r.PendingRequests, r.CredentialStagedAt, r.CloneSuspected = nil, Reported{}, PendingRequests{}, time.Time{}, false
 	r.CredentialRevivedAt = time.Time{}
+	r.Replaced = nil
 	r.GateTokenVersion = 0
 	r.RetiringGateUses = RetiringUses{}
 	r.MaterialVersions = MaterialVersions{}

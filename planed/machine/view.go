@@ -34,6 +34,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Capacity: r.Reported.Capacity,
 		Facts:    r.Reported.Facts,
 		Releases: r.Reported.Releases,
+		Replaced: r.Replaced,
 	}
 
 	if r.Credential.MTLS.Enabled {

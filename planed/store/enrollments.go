@@ -36,6 +36,13 @@ func (e *AlreadyAdmittedError) Error() string {
 	return "this installation is already admitted as " + e.Machine + ", and its credential works"
 }
 
+// NameTakenError means that a machine cannot be admitted under a name, because Holder has it, perhaps in another case (R14).
+type NameTakenError struct{ Holder wire.MachineSortKey }
+
+func (e *NameTakenError) Error() string {
+	return "machine " + e.Holder.ID + " is already named " + e.Holder.Name
+}
+
 // AlreadyDecidedError means that this browser session has recently approved or denied the code, as after a double tap or a
 // reload. Other sessions get ErrNoCode (R7).
 type AlreadyDecidedError struct {
@@ -83,7 +90,7 @@ type Enrollments interface {
 	// *TooManyGuessesError, and the code is not looked up.
 	LookUpCode(ctx context.Context, code secret.Digest, by machine.Requester, now time.Time) (enroll.Request, error)
 	// DecideEnrollment approves or denies a waiting machine. It returns the same errors as
-	// LookUpCode, and *AlreadyAdmittedError.
+	// LookUpCode, *AlreadyAdmittedError and *NameTakenError. After the last two, the machine is still waiting.
 	DecideEnrollment(ctx context.Context, d EnrollmentDecision) (DecisionResult, error)
 	// PollEnrollment returns the decision to the holder of the poll secret. An approval is returned only once. If the
 	// request was denied, has expired or is unknown, the error is ErrNotFound.

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,7 +132,7 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 			p.showApprovalReview(w, r, v, err)
 			return
 		}
-		if !p.requireFreeName(w, r, v, dec) {
+		if dec.MachineName == "" && !p.requireFreeHostName(w, r, v, dec) {
 			return
 		}
 	}
@@ -148,6 +147,10 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 	}
 
 	did, err := p.Store.DecideEnrollment(r.Context(), dec)
+	if taken, ok := errors.AsType[*store.NameTakenError](err); ok {
+		p.askForAnotherName(w, r, v, taken)
+		return
+	}
 	if err != nil {
 		p.showApprovalError(w, r, v, err)
 		return
@@ -160,13 +163,17 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 	p.showDecision(w, r, v, admitted)
 }
 
-// requireFreeName reports whether no other machine has the name of an approval. Otherwise it responds. Without a name,
-// a machine names itself after its host.
-func (p *Pages) requireFreeName(w http.ResponseWriter, r *http.Request, v signedInUser, dec store.EnrollmentDecision) bool {
+func (p *Pages) askForAnotherName(w http.ResponseWriter, r *http.Request, v signedInUser, taken *store.NameTakenError) {
+	p.showApprovalReview(w, r, v, fmt.Errorf("%w; choose another name, or first rename or delete that machine", taken))
+}
+
+// requireFreeHostName reports whether a machine that is approved without a name could adopt that of its host. Otherwise it
+// responds. The store has the last word, at the machine's first check-in.
+func (p *Pages) requireFreeHostName(w http.ResponseWriter, r *http.Request, v signedInUser, dec store.EnrollmentDecision) bool {
 	var holders []machine.Row
 	req, err := p.Store.LookUpCode(r.Context(), dec.CodeDigest, dec.By, dec.At)
 	if err == nil {
-		holders, err = p.machinesNamed(r.Context(), cmp.Or(dec.MachineName, machine.NameFromHostname(req.Report.Host)))
+		holders, err = p.machinesNamed(r.Context(), machine.NameFromHostname(req.Report.Host))
 	}
 	if err != nil {
 		p.showApprovalError(w, r, v, err)
@@ -175,8 +182,7 @@ func (p *Pages) requireFreeName(w http.ResponseWriter, r *http.Request, v signed
 
 	for _, row := range holders {
 		if row.InstallationDigest != req.InstallationDigest { // a machine that asks again keeps its record
-			p.showApprovalReview(w, r, v, fmt.Errorf("machine %s is already named %s; choose another name, or first rename or delete that machine",
-				row.ID, row.Name))
+			p.askForAnotherName(w, r, v, &store.NameTakenError{Holder: wire.MachineSortKey{Name: row.Name, ID: row.ID}})
 			return false
 		}
 	}

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/join"
@@ -38,6 +38,9 @@ func approveCommand(b installenv.Build) *command.Command {
 		Help: `agentd enroll shows the code on the machine. Before admitting it, fleet shows what the machine
 reports about itself. This report is not verified, so check that it matches the machine you
 expect. The machine will belong to you. Without a terminal, --yes is required.
+
+If --name is taken, ignoring case, the approval fails and the machine keeps waiting. Without
+--name, the machine is named after its host, or stays unnamed if that name is taken.
 
 If the machine shows a long code, enter all of it. fleet sends only the first eight characters
 to the plane. It uses the rest to learn the machine's encryption key and to make your login key
@@ -163,8 +166,9 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := newMachineReplacer(factory.CallOf(c), p, plane.Client, newConfirmFunc(c, opts.yes, func() {}), &opts.catchUp)
-		err = cmp.Or(old.resolveNameClashes(ctx, m, install.Options{MachineName: n.name}, c.Notef), err)
+		for _, other := range planeops.Namesakes(ctx, plane.Client, planeops.LinksOrNil(p), m.ID, m.Name) {
+			c.Notef("%s; to give the new machine a name of its own, run: %s", other, command.Quote("fleet", "rename", m.ID, "NAME"))
+		}
 		opts.catchUp.AwaitFirstCheckIn = func(ctx context.Context) { awaitFirstCheckIn(ctx, plane, m) }
 		queueMemberListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}

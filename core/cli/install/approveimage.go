@@ -273,13 +273,14 @@ func (a *imageApprovalRun) confirm(ctx context.Context) error {
 
 // admitAll admits the chosen machines, and sends them the member list and releases. It stops at the first failure, but
 // still sends those orders to the machines admitted so far. With --from, it skips an interrupted approval that cannot
-// be resumed.
+// be resumed, and a copy whose name is taken.
 func (a *imageApprovalRun) admitAll(ctx context.Context) (err error) {
 	var machines []lookup.Machine
 	var codes []string
 	for _, one := range a.chosenCopies {
 		id, failure := one.admitAndReplace(ctx, a.admitter, func() (string, error) { return a.admit(ctx, one) })
-		if a.devicesFile != "" && one.cannotResume(failure) {
+		isHeld := one.cannotResume(failure) || fault.CodeOf(failure) == wire.CodeNameTaken
+		if a.devicesFile != "" && isHeld {
 			one.heldReason = fault.Of(failure).Msg
 			a.resultDoc.HeldCopies = append(a.resultDoc.HeldCopies, one.doc())
 			continue
@@ -329,7 +330,7 @@ func (a *imageApprovalRun) admit(ctx context.Context, one chosenCopy) (string, e
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitInterruptGrace, cancel) })()
 
 	answer, err := a.admitter.Admit(graceCtx, wire.AdmitRequest{InstallationDigest: one.InstallationDigest.Hex(), CredentialDigest: one.CredentialDigest.Hex(),
-		MachineName: one.name, Labels: one.newMachine.labels, InstallScope: "system"})
+		MachineName: one.name, NeedsFreeName: true, Labels: one.newMachine.labels, InstallScope: "system"})
 	if err != nil && one.interruptedApproval != nil { // the earlier attempt may have admitted it
 		return "", err
 	}

@@ -12,7 +12,11 @@ import (
 
 // Admit registers a machine with the plane.
 func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
-	return request[wire.AdmitAnswer](ctx, c, "POST", wire.PathMachines, r)
+	path := wire.PathMachines
+	if r.NeedsFreeName {
+		path += "?" + wire.QueryFreeName + "=true"
+	}
+	return request[wire.AdmitAnswer](ctx, c, "POST", path, r)
 }
 
 func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEscape(id) }

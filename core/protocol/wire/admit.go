@@ -20,7 +20,13 @@ type AdmitRequest struct {
 	JoinTokenDigest string `json:"join_token_digest,omitempty"`
 	// AgainAs recreates a machine under its former ID. Older planes refuse the field.
 	AgainAs *FormerIdentity `json:"again,omitempty"`
+	// NeedsFreeName makes the plane refuse a name that another machine has, whether MachineName gives it or the machine
+	// suggests it later (R14). It travels as QueryFreeName, because older planes refuse unknown fields.
+	NeedsFreeName bool `json:"-"`
 }
+
+// QueryFreeName is the query parameter for AdmitRequest.NeedsFreeName. Its value is "true".
+const QueryFreeName = "free_name"
 
 // MaxAdmissionLifetime is the longest time for which a machine can be admitted in advance.
 const MaxAdmissionLifetime = 90 * 24 * time.Hour

@@ -12,8 +12,9 @@ const (
 	CodeNotFound      = "not_found"
 	CodeForbidden     = "forbidden" // the caller is known, but not allowed to do this
 	CodeConflict      = "conflict"
-	CodeDeferred      = "deferred" // sessions must end first
-	CodeDeleted       = "deleted"  // the machine was deleted
+	CodeDeferred      = "deferred"   // sessions must end first
+	CodeDeleted       = "deleted"    // the machine was deleted
+	CodeNameTaken     = "name_taken" // 409; another machine has the name
 	CodeInternal      = "internal"
 	CodeLoginRequired = "login_required"
 )

@@ -41,6 +41,7 @@ type FormerMachine struct {
 	Owner     string            `json:"owner"`
 	Labels    map[string]string `json:"labels,omitempty"`
 	DeletedAt Time              `json:"deleted_at"`
+	Replaced  *Replacement      `json:"replaced,omitempty"`
 }
 
 // EventsRequest selects the events that have not ended before Since.

@@ -167,20 +167,21 @@ type Concern struct {
 
 // Values of Concern.Kind. A machine within the silence that its label allows has neither of the first two.
 const (
-	ConcernSilent   = "silent"             // absent, although the agent did not say that it stops
-	ConcernDown     = "down"               // absent after a shutdown, a reboot or a restart of the agent
-	ConcernBehind   = "credential_behind"  // absent, and a host presents its outdated credential; also the code of that blocker
-	ConcernMTLS     = "mtls_unreachable"   // absent, but it renews its certificate at the main port; also the code of that blocker
-	ConcernRevived  = "credential_revived" // a restore undid its rotation; also the code of that blocker
-	ConcernBlocked  = "blocked"
-	ConcernClone    = "clone_suspected"
-	ConcernVersion  = CodeVersionFailed
-	ConcernHealth   = CodeHealthFailing
-	ConcernDepot    = CodeDepotBlocked
-	ConcernOldAgent = "agent_too_old" // also the code of that blocker
-	ConcernClock    = CodeClockFarOff
-	ConcernNever    = "never"
-	ConcernStuck    = "stuck" // see Overview.StuckOrderMachines
+	ConcernSilent    = "silent"             // absent, although the agent did not say that it stops
+	ConcernDown      = "down"               // absent after a shutdown, a reboot or a restart of the agent
+	ConcernBehind    = "credential_behind"  // absent, and a host presents its outdated credential; also the code of that blocker
+	ConcernMTLS      = "mtls_unreachable"   // absent, but it renews its certificate at the main port; also the code of that blocker
+	ConcernRevived   = "credential_revived" // a restore undid its rotation; also the code of that blocker
+	ConcernBlocked   = "blocked"
+	ConcernClone     = "clone_suspected"
+	ConcernVersion   = CodeVersionFailed
+	ConcernHealth    = CodeHealthFailing
+	ConcernDepot     = CodeDepotBlocked
+	ConcernOldAgent  = "agent_too_old" // also the code of that blocker
+	ConcernClock     = CodeClockFarOff
+	ConcernNameTaken = CodeNameTaken // unnamed, because another machine had the name that it suggested; also the code of that blocker
+	ConcernNever     = "never"
+	ConcernStuck     = "stuck" // see Overview.StuckOrderMachines
 )
 
 // MaxPausedBatches limits Overview.PausedBatches.

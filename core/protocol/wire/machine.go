@@ -61,6 +61,13 @@ type Machine struct {
 	Capacity          *Capacity         `json:"capacity,omitempty"` // omitted if the last check-in did not report it
 	Facts             map[string]string `json:"facts,omitempty"`    // what the machine said about itself; nobody has verified it (R44)
 	Releases          []MachineRelease  `json:"releases,omitempty"` // the versions that the machine says it has, sorted by name
+	Replaced          *Replacement      `json:"replaced,omitempty"`
+}
+
+// Replacement is what the plane records when a machine gets the label replaced-by. Older planes record nothing.
+type Replacement struct {
+	SuccessorID  string            `json:"by,omitempty"`     // empty unless exactly one other machine had the name in the label
+	FormerLabels map[string]string `json:"labels,omitempty"` // the machine's labels until then
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last

@@ -38,20 +38,26 @@ func (f *Facts) exampleMachineFor(machine wire.MachineSortKey) exampleMachine {
 // stepsByConcernKind maps each kind of problem to the function that returns the steps for one machine. Other kinds get only
 // the command that lists their machines.
 var stepsByConcernKind = map[string]func(*Facts, exampleMachine) []remedy.Step{
-	wire.ConcernBehind:   (*Facts).outdatedCredentialSteps,
-	wire.ConcernMTLS:     (*Facts).mtlsUnreachableSteps,
-	wire.ConcernRevived:  (*Facts).revivedCredentialSteps,
-	wire.ConcernSilent:   (*Facts).absentSteps,
-	wire.ConcernDown:     (*Facts).absentSteps,
-	wire.ConcernNever:    (*Facts).neverCheckedInSteps,
-	wire.ConcernBlocked:  (*Facts).blockedSteps,
-	wire.ConcernClone:    (*Facts).clonedSteps,
-	wire.ConcernVersion:  (*Facts).failedUpdateSteps,
-	wire.ConcernHealth:   (*Facts).unhealthySteps,
-	wire.ConcernDepot:    (*Facts).depotUnreachableSteps,
-	wire.ConcernOldAgent: (*Facts).oldAgentSteps,
-	wire.ConcernClock:    (*Facts).wrongClockSteps,
-	wire.ConcernStuck:    (*Facts).stuckOrderSteps,
+	wire.ConcernBehind:    (*Facts).outdatedCredentialSteps,
+	wire.ConcernMTLS:      (*Facts).mtlsUnreachableSteps,
+	wire.ConcernRevived:   (*Facts).revivedCredentialSteps,
+	wire.ConcernSilent:    (*Facts).absentSteps,
+	wire.ConcernDown:      (*Facts).absentSteps,
+	wire.ConcernNever:     (*Facts).neverCheckedInSteps,
+	wire.ConcernBlocked:   (*Facts).blockedSteps,
+	wire.ConcernClone:     (*Facts).clonedSteps,
+	wire.ConcernVersion:   (*Facts).failedUpdateSteps,
+	wire.ConcernHealth:    (*Facts).unhealthySteps,
+	wire.ConcernDepot:     (*Facts).depotUnreachableSteps,
+	wire.ConcernOldAgent:  (*Facts).oldAgentSteps,
+	wire.ConcernClock:     (*Facts).wrongClockSteps,
+	wire.ConcernNameTaken: (*Facts).unnamedSteps,
+	wire.ConcernStuck:     (*Facts).stuckOrderSteps,
+}
+
+// concernsWithStepsWhileAbsent lists the problems that explain an absence, or that can be fixed without the machine.
+var concernsWithStepsWhileAbsent = []string{
+	wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived, wire.ConcernNameTaken,
 }
 
 func (f *Facts) machineItems() (items []Item) {
@@ -120,8 +126,7 @@ func (f *Facts) stepsForOneMachine(c wire.Concern) []remedy.Step {
 		return []remedy.Step{team.ReadmitStep(m.idArg).PerformedBy(f.Caller.machineManagerToAsk(""))}
 	}
 
-	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived}, c.Kind)
-	if m.Presence == wire.Absent && !explainsAbsence {
+	if m.Presence == wire.Absent && !slices.Contains(concernsWithStepsWhileAbsent, c.Kind) {
 		return []remedy.Step{
 			remedy.Fix(m.nameOrIDArg + " is absent, so this is its last known state; bring it back online first").PerformedBy(whoAtMachine),
 			deleteStep(m.nameOrIDArg, m.idArg, m.managerToAsk),
@@ -364,6 +369,11 @@ func (f *Facts) oldAgentSteps(m exampleMachine) []remedy.Step {
 func (f *Facts) wrongClockSteps(m exampleMachine) []remedy.Step {
 	return []remedy.Step{remedy.Inspect("for the command that sets its clock", "show", m.nameOrIDArg),
 		remedy.Fix("set the clock, or the server's clock if all machines are listed").PerformedBy(m.managerToAsk)}
+}
+
+func (f *Facts) unnamedSteps(m exampleMachine) []remedy.Step {
+	return []remedy.Step{remedy.Inspect("to see its host name", "show", m.idArg),
+		remedy.Fix("to name it", "rename", m.idArg, "NAME").WithPlaceholder().PerformedBy(m.managerToAsk)}
 }
 
 func (f *Facts) stuckOrderSteps(m exampleMachine) []remedy.Step {

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -74,7 +75,7 @@ func (e TeamEntry) LabelsForPlane() map[string]string {
 }
 
 // CodeNameTaken means that another machine has the name.
-const CodeNameTaken = "name_taken"
+const CodeNameTaken = wire.CodeNameTaken
 
 // CheckNameIsFree returns an error if the team has another machine with this name.
 func (s TeamEntries) CheckNameIsFree(machine, name string) error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -110,8 +111,36 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 // PutMachine implements kvstore.Tx.
 func (t *tx) PutMachine(r *machine.Row) {
 	index := t.lastReadRowSlot
-	t.put(bucketMachine, []byte(r.ID), kvstore.EncodeMachine(r, index))
+	t.putRow(r, index)
 	t.afterCommit = append(t.afterCommit, func() { t.s.cacheRow(r, index) })
+}
+
+func (t *tx) putRow(r *machine.Row, index uint32) {
+	t.put(bucketMachine, []byte(r.ID), kvstore.EncodeMachine(r, index))
+	if t.writtenRows == nil {
+		t.writtenRows = map[string]*machine.Row{}
+	}
+	t.writtenRows[r.ID] = r
+}
+
+// MachinesNamed implements kvstore.Tx.
+func (t *tx) MachinesNamed(name string) (found []wire.MachineSortKey, _ error) {
+	for _, r := range t.writtenRows {
+		if r.Deleted == nil && strings.EqualFold(r.Name, name) {
+			found = append(found, wire.MachineSortKey{Name: r.Name, ID: r.ID})
+		}
+	}
+
+	for m := range t.s.listIndex.Named(name) {
+		if len(found) >= kvstore.MaxNamesakes {
+			break
+		}
+		if t.writtenRows[m.ID] == nil {
+			found = append(found, m)
+		}
+	}
+
+	return found[:min(len(found), kvstore.MaxNamesakes)], nil
 }
 
 // IsLateCheckIn implements kvstore.Tx. It compares sequence numbers in the order in which the writer runs operations.
@@ -154,7 +183,7 @@ func (t *tx) OwnsMachines(person string) (bool, error) {
 func (t *tx) AddMachine(r *machine.Row) {
 	s := t.s
 	index := t.allocateSlot()
-	t.put(bucketMachine, []byte(r.ID), kvstore.EncodeMachine(r, index))
+	t.putRow(r, index)
 	t.put(bucketInstallation, []byte(r.InstallationDigest.Hex()), []byte(r.ID))
 	t.afterCommit = append(t.afterCommit, func() {
 		for i := range s.retiringUses {

@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/kvstore"
 )
@@ -47,6 +48,8 @@ type tx struct {
 	freeSlots       []uint32 // row indexes that were freed by removing tombstones
 
 	auditEntries, auditBytes int64 // number of audit entries, and their total size in bytes
+
+	writtenRows map[string]*machine.Row // by ID; the index gets them only after the commit
 
 	orderBytesDelta map[string]int64 // change in the total size of each submitter's unfinished orders
 }

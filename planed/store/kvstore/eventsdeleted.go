@@ -16,7 +16,7 @@ const deletedHistoryPrefix = "deleted/"
 
 func (t *tx) putClosedHistory(d history.Deleted) {
 	t.Delete(Histories, []byte(d.Machine.ID))
-	if len(d.Log.Entries) > 0 {
+	if d.IsWorthKeeping() {
 		t.Put(Histories, []byte(deletedHistoryPrefix+d.Machine.ID), mustJSON(d))
 	}
 }

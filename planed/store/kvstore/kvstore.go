@@ -91,6 +91,9 @@ type Tx interface {
 	CountMachineDeletion()
 	// OwnsMachines reports whether a person owns a machine that is not deleted.
 	OwnsMachines(person string) (bool, error)
+	// MachinesNamed returns up to MaxNamesakes machines that have this name, without regard to case. It sees what earlier
+	// operations in the transaction have written. The name is not empty.
+	MachinesNamed(name string) ([]wire.MachineSortKey, error)
 	// ResetRetiringUses resets the use counts for one kind of material.
 	ResetRetiringUses(kind string) error
 

@@ -33,6 +33,10 @@ func (s *Core) ApplyFullCheckIn(ctx context.Context, c store.CheckIn, screened s
 
 		checkIn := c.CheckIn
 		checkIn.IsOutOfOrder = t.IsLateCheckIn(r.ID, c.Header)
+		if checkIn.NameIsTaken, err = t.isSuggestedNameTaken(r, body.HostName); err != nil {
+			return did, err
+		}
+
 		before := history.SnapshotOf(r)
 		versions := r.Reported.Releases
 		outcome := r.RecordCheckIn(checkIn, body)
@@ -237,12 +241,21 @@ func (s *Core) admit(t *tx, a machine.Admission, now time.Time) (out store.Admit
 			return out, nil
 		}
 
+		if r.Name != name {
+			if err := t.checkAdmittedName(a, r.ID); err != nil {
+				return out, err
+			}
+		}
+
 		t.PutMachine(r)
 		t.retireNameIfLost(name, r)
 		return out, t.AppendAudit(events...)
 	}
 
 	r, events := machine.New(wire.NewMachineID(), a, now)
+	if err := t.checkAdmittedName(a, r.ID); err != nil {
+		return out, err
+	}
 	if err := t.addAdmissionJoinToken(r.ID, a); err != nil {
 		return out, err
 	}
@@ -315,6 +328,7 @@ func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChang
 		name := r.Name
 		installation := r.InstallationDigest
 		versions := r.Reported.Releases
+		labels := r.Labels
 		wasReplaced := hasReplacedByLabel(r)
 
 		var closed history.Deleted
@@ -338,11 +352,17 @@ func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChang
 			}
 		}
 
-		t.PutMachine(r)
-		t.retireNameIfLost(name, r)
-		if hasReplacedByLabel(r) && !wasReplaced {
+		if !hasReplacedByLabel(r) {
+			r.Replaced = nil
+		} else if !wasReplaced {
+			if err := t.recordReplacement(r, labels); err != nil {
+				return err
+			}
 			t.trackAbandonedFailing(versions, nil)
 		}
+
+		t.PutMachine(r)
+		t.retireNameIfLost(name, r)
 
 		if ch.Delete {
 			t.Delete(Installations, []byte(installation.Hex()))

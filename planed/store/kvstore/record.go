@@ -29,7 +29,9 @@ type machineRecord struct {
 	Owner               string                   `json:"owner"`
 	Name                string                   `json:"name,omitempty"`
 	NamedBy             string                   `json:"named_by,omitempty"`
+	NeedsFreeName       bool                     `json:"free_name,omitempty"`
 	Labels              map[string]string        `json:"labels,omitempty"`
+	Replaced            *wire.Replacement        `json:"replaced,omitempty"`
 	AdmittedAt          time.Time                `json:"admitted_at"`
 	AdvanceAdmission    machine.AdvanceAdmission `json:"advance,omitzero"`
 	InstallationDigest  hexDigest                `json:"installation,omitzero"`
@@ -70,6 +72,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 	k := &r.Credential.MTLS
 	rec := machineRecord{
 		SlotIndex: index, Owner: r.Owner, Name: r.Name, NamedBy: string(r.NamedBy), Labels: r.Labels,
+		NeedsFreeName: r.NeedsFreeName, Replaced: r.Replaced,
 		AdmittedAt: r.AdmittedAt.UTC(), AdvanceAdmission: r.AdvanceAdmission, InstallationDigest: hexDigest(r.InstallationDigest),
 		Credential: credentialRecord{
 			Generation: r.Credential.Generation, CurrentDigest: hexDigest(r.Credential.CurrentSecret),
@@ -107,6 +110,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 
 	r := &machine.Row{
 		ID: id, Owner: rec.Owner, Name: rec.Name, NamedBy: machine.NamedBy(rec.NamedBy), Labels: rec.Labels,
+		NeedsFreeName: rec.NeedsFreeName, Replaced: rec.Replaced,
 		AdmittedAt: rec.AdmittedAt, AdvanceAdmission: rec.AdvanceAdmission, InstallationDigest: secret.Digest(rec.InstallationDigest),
 		Credential: machinecred.Row{
 			Generation: rec.Credential.Generation, CurrentSecret: secret.Digest(rec.Credential.CurrentDigest),

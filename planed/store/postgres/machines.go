@@ -183,6 +183,16 @@ func (t *tx) OwnsMachines(person string) (owns bool, err error) {
 	return owns, err
 }
 
+func (t *tx) MachinesNamed(name string) (found []wire.MachineSortKey, err error) {
+	var id, spelling []byte
+	err = t.query(`SELECT id, name FROM machine WHERE lower(encode(name, 'escape') COLLATE "C") = $1 AND deleted_at = 0
+		LIMIT `+strconv.Itoa(kvstore.MaxNamesakes), args{strings.ToLower(name)}, args{&id, &spelling}, func() error {
+		found = append(found, wire.MachineSortKey{Name: string(spelling), ID: string(id)})
+		return nil
+	})
+	return found, err
+}
+
 // Import adds new rows and their audit events in one transaction. It does not check permissions. Benchmarks use
 // it, because admitting a million machines one by one takes too long.
 func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {

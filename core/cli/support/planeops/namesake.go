@@ -11,9 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Namesake is a machine with the same name as another one. A duplicate name is not an error, because
-// machines suggest their own names. Commands that admit, rename or transfer a machine warn about
-// duplicates.
+// Namesake is a machine with the same name as another one. Installs and renames can create duplicates, so
+// they warn about them, as do transfers.
 type Namesake struct {
 	wire.Machine
 	Link *localstate.Link // nil if this workstation has no link to the machine
