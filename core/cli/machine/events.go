@@ -6,19 +6,15 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/cli/support/termtable"
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
-	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/phrase"
 )
 
@@ -39,7 +35,8 @@ listed in full. The events release and agent are version changes, and update_fai
 update.
 
 A date means the start of that day in local time, so January is --since 2026-01-01 --until
-2026-02-01. The list includes devices that the selected machines replaced.
+2026-02-01. The list includes devices that the selected machines replaced. A label selects such a
+device by the labels that it had itself.
 
 Without MACHINE or a selector, fleet lists events for all machines. The plane keeps 300 events
 per machine. CSV output uses UTC for times and seconds for durations.
@@ -74,41 +71,15 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return err
 	}
 
-	deleted, err := client.DeletedMachines(ctx)
+	devices, err := newDeviceSelection(filter, words).find(ctx, c.Call, client)
 	if err != nil {
 		return err
-	}
-	source := sourceOf(client, filter, words)
-	if named, ok := source.(*namedMachines); ok {
-		named.deleted = deleted
 	}
 
 	var ids []string
-	names := map[string]bool{}
-	err = eachListed(ctx, source, func(m *wire.Machine) error {
-		ids = append(ids, m.ID)
-		names[m.Name] = true
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-
-	selected := selectDeleted(deleted, filter, words, names)
-	if err := fanout.CheckListSelector(ctx, c.Call, client, filter, len(ids)+len(selected)); err != nil {
-		return err
-	}
-
-	for _, m := range selected {
-		names[m.Name] = true
-		if !m.DeletedAt.Before(since) {
-			ids = append(ids, m.ID)
-		}
-	}
-
-	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
-		if ids, err = addReplacedMachines(ctx, client, ids, names, filter.ExceptNames); err != nil {
-			return err
+	for _, d := range devices {
+		if !d.WasDeletedBefore(since) {
+			ids = append(ids, d.ID)
 		}
 	}
 
@@ -160,59 +131,6 @@ func (opts eventsOptions) period(now time.Time) (since, until time.Time, err err
 	}
 
 	return since, until, err
-}
-
-// addReplacedMachines adds the devices that had these names before. They have lost their labels, so no selector finds them.
-func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []string, names map[string]bool, except string) ([]string, error) {
-	selector := naming.ReplacedByLabel
-	// The plane tests only a label with a value, so any other selector downloads all machines.
-	if all := slices.Collect(maps.Keys(names)); len(all) == 1 && wire.CheckName(all[0]) == nil {
-		selector += "=" + all[0]
-	}
-
-	replaced := filteredMachines{client, wire.MachineFilter{LabelSelector: selector, ExceptNames: except}}
-	err := eachListed(ctx, replaced, func(m *wire.Machine) error {
-		if names[m.Labels[naming.ReplacedByLabel]] && !slices.Contains(ids, m.ID) {
-			ids = append(ids, m.ID)
-		}
-		return nil
-	})
-
-	return ids, err
-}
-
-// selectDeleted returns the deleted machines that the arguments or the selector match, and those that a selected machine has
-// replaced. A name in liveNames means only the machine that has it now.
-func selectDeleted(
-	deleted []wire.FormerMachine, filter wire.MachineFilter, words fanout.MachineArgs, liveNames map[string]bool,
-) []wire.FormerMachine {
-	labels, _ := wire.ParseLabelSelector(filter.LabelSelector) // parseListFilter has checked it
-	patterns := nameset.NewSet(words.Patterns)
-	except := nameset.NewSet(strings.Fields(filter.ExceptNames))
-	named := slices.DeleteFunc(slices.Concat(words.NamesOrPrefixes, words.ExactNames), func(word string) bool { return liveNames[word] })
-	testsState := filter != wire.MachineFilter{LabelSelector: filter.LabelSelector, Owner: filter.Owner, Names: filter.Names, ExceptNames: filter.ExceptNames}
-
-	matches := func(m wire.FormerMachine) bool {
-		switch {
-		case !words.OnlyPatterns():
-			return patterns.Has(m.Name, m.ID) || slices.ContainsFunc(named, func(word string) bool { return naming.AbbreviatesMachine(word, m.Name, m.ID) })
-		case testsState, filter.Owner != "" && filter.Owner != m.Owner:
-			return false
-		}
-		return labels.Match(m.Labels) && (len(words.Patterns) == 0 || patterns.Has(m.Name, m.ID))
-	}
-
-	successors := maps.Clone(liveNames)
-	for _, m := range deleted {
-		if matches(m) && !except.Has(m.Name, m.ID) {
-			successors[m.Name] = true
-		}
-	}
-	delete(successors, "") // the label of a machine that was not replaced
-
-	return slices.DeleteFunc(slices.Clone(deleted), func(m wire.FormerMachine) bool {
-		return except.Has(m.Name, m.ID) || !matches(m) && !successors[m.Labels[naming.ReplacedByLabel]]
-	})
 }
 
 // warnOfMissingEvents keeps a person from taking a gap in the record for a time without outages.
