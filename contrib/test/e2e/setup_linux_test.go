@@ -331,6 +331,11 @@ func TestUpkeepOrdersMachinesWithoutLink(t *testing.T) {
 	use, _ := w.startDepot() // for the order's output
 	w.must("fleet", use...)
 	w.shows("no proxy is stored", "run", "kiosk", "--", "sh", "-c", `"$FLEET_AGENTD" proxy show`)
+
+	// The relay outlives the agent.
+	w.must("fleet", "exec", "-n", "--or-depot", "kiosk", "--", "true")
+	w.must("fleet", "uninstall", "kiosk", "--or-order", "--yes")
+	w.fails(5, "was deleted at", "sessions", "kiosk", "--since", "30d", "--or-depot")
 }
 
 func TestSetupOnlyNotesBlockedDepotPort(t *testing.T) {
