@@ -31,7 +31,7 @@ func (w *WidthLimit) narrowTo(lanes int) { w.lanes.Store(int32(min(w.get(), max(
 
 func (w *WidthLimit) reset() { w.lanes.Store(0) }
 
-// lanePool has the lanes of one Lookahead, whose goroutine alone uses it.
+// lanePool holds the lanes of one Lookahead, whose goroutine alone uses it.
 //
 // A further lane joins only once it has opened, so no object waits for a gateway that holds a connection back, and a handshake
 // can take its time. The main lane is the client's own transport, which connects when a request needs it.
@@ -152,7 +152,9 @@ func (p *lanePool) release(l *lane) {
 // discard gives up a lane that has no connection. It ends the dial that net/http continues after a cancelled request.
 func (p *lanePool) discard(l *lane, isDialing bool) {
 	p.busy--
-	if isDialing || !p.isMain(l) { // other transfers share the main transport
+	// Closing a shared transport would cost another transfer its working connection. A late one merely joins the pool.
+	endsOwnDial := isDialing && !p.client.sharesTransport
+	if endsOwnDial || !p.isMain(l) {
 		l.transport.CloseIdleConnections()
 	}
 }

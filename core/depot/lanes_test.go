@@ -141,6 +141,27 @@ func TestNoObjectWaitsForUnopenedConnection(t *testing.T) {
 	}
 }
 
+func TestAbandonedDialSparesConnectionOfOtherTransfer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &gateway{places: make(chan struct{}, 2)}
+		client := g.client(t, &distantDepot{archive: new(testArchive)})
+		client.sharesTransport = true
+		pool := newLanePool(client, new(WidthLimit))
+
+		for range 2 {
+			if _, err := client.Download(t.Context(), "/0"); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			pool.growTo(t.Context(), 1)
+			pool.discard(pool.take(), true)
+		}
+		if got := g.dials.Load(); got != 1 {
+			t.Errorf("got %d dials, want 1", got)
+		}
+	})
+}
+
 func TestRejectedConnectionNarrowsRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gateway{places: make(chan struct{}, 2), rejects: true}
