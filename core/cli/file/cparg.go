@@ -57,15 +57,17 @@ func (p copyArg) base() string {
 func excludeSources(words []string) (sources []exclude.Source) {
 	for _, word := range words {
 		arg := parseCopyArg(word)
-		source := exclude.Source{Name: arg.base(), Paths: []string{arg.path}}
+		name := arg.base()
 		endsInDot := arg.path != "" && path.Base(arg.path) == "."
-		if source.Name == exclude.Contents && !endsInDot {
-			source.Name = exclude.NoName
+		if name == exclude.Contents && !endsInDot {
+			name = exclude.NoName
 		}
-		if whole, err := filepath.Abs(arg.path); err == nil && arg.isLocal() {
-			source.Paths = append(source.Paths, whole)
+
+		whole := ""
+		if arg.isLocal() {
+			whole, _ = filepath.Abs(arg.path) // without it, only the typed path counts
 		}
-		sources = append(sources, source)
+		sources = append(sources, exclude.Copied(name, arg.path, whole))
 	}
 	return sources
 }

@@ -6,6 +6,7 @@
 package exclude
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -29,6 +30,8 @@ const (
 type Source struct {
 	Name  string   // what wire.Excludes.Match sees first
 	Paths []string // as typed, and in full if that is known
+
+	likelyName string // with AnyName, the name unless a symbolic link leads elsewhere; "" if the directory is unknown
 }
 
 // Check returns a usage error for a pattern that is malformed, can match nothing, or begins with a source's path. Its hint has
@@ -98,8 +101,8 @@ func placeBelow(sources []Source, p pattern) pattern {
 func (s Source) cutPath(p pattern) (rest pattern, found bool) {
 	for _, typed := range s.Paths {
 		own := parse(typed)
-		isOnlyName := len(own.elements) == 1 && own.elements[0] == s.Name
-		isBelowSource := p.isAnchored && !own.isAnchored && s.Name == Contents // as with app/. and /app/cache
+		isOnlyName := len(own.elements) == 1 && own.elements[0] == cmp.Or(s.likelyName, s.Name)
+		isBelowSource := s.Name == Contents && p.isAnchored != own.isAnchored // as with app/. and /app/cache
 		if !isOnlyName && !isBelowSource && p.continues(own.elements, isSame) {
 			return p.from(len(own.elements)), true
 		}
@@ -114,6 +117,8 @@ func (s Source) canAnchor(p pattern) bool {
 		return false
 	case s.Name == Contents:
 		return true
+	case s.likelyName != "":
+		return matches(p.elements[0], s.likelyName)
 	case s.Name == AnyName:
 		return len(p.elements) > 1
 	}
@@ -195,7 +200,22 @@ func Fetched(fetchPath, dir string) Source {
 		source.Name = AnyName
 	}
 	if path.IsAbs(dir) && !path.IsAbs(fetchPath) {
-		source.Paths = append(source.Paths, path.Join(dir, fetchPath))
+		whole := path.Join(dir, fetchPath)
+		source.Paths = append(source.Paths, whole)
+		if source.Name == AnyName {
+			source.likelyName = path.Base(whole)
+		}
+	}
+	return source
+}
+
+// Copied describes a source of fleet cp. `whole` is its full path if it is on the workstation, and otherwise "".
+func Copied(name, typed, whole string) Source {
+	source := Source{Name: name, Paths: []string{typed}}
+	// A project in /app often has a directory app, which /app/secrets then rightly names.
+	isAmbiguous := name == Contents && path.Dir(whole) == "/"
+	if whole != "" && !isAmbiguous {
+		source.Paths = append(source.Paths, whole)
 	}
 	return source
 }

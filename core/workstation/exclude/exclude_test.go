@@ -10,9 +10,10 @@ import (
 
 func TestCheck(t *testing.T) {
 	app := []Source{Fetched("/srv/app/", "")}
-	contents := []Source{{Contents, []string{"/srv/app/."}}}
-	relativeContents := []Source{{Contents, []string{"app/."}}}
-	home := []Source{{NoName, []string{"~"}}}
+	contents := []Source{Copied(Contents, "/srv/app/.", "")}
+	relativeContents := []Source{Copied(Contents, "app/.", "")}
+	project := []Source{Copied(Contents, ".", "/app")}
+	home := []Source{Copied(NoName, "~", "")}
 	workDir := []Source{Fetched(".", "/srv/app")}
 	two := []Source{Fetched("/srv/app", ""), Fetched("/srv/app.key", "")}
 
@@ -45,11 +46,16 @@ func TestCheck(t *testing.T) {
 		{"app", relativeContents, "", "app"},
 		{"/app/cache", relativeContents, "", "app/cache"},
 		{"app/cache", relativeContents, "/cache", "cache"},
+		{"app/secrets", project, "", "app/secrets"},
+		{"/app/secrets", project, "", "app/secrets"},
 
 		{"/.ssh", home, ".ssh", "ann/.ssh"},
 		{"~/.ssh", home, ".ssh", "ann/.ssh"},
 		{"/app/.env", workDir, "", "app/.env"},
 		{"/.env", workDir, "/*/.env", "app/.env"},
+		{"/config/.env", workDir, "/*/config/.env", "app/config/.env"},
+		{"/app/.env", []Source{Fetched(".", "/app")}, "", "app/.env"},
+		{"app/.env", []Source{Fetched(".", "/app")}, "", "app/.env"},
 		{"/srv/app/keys", workDir, "/*/keys", "app/keys"},
 
 		{"/app/keys", two, "", "app/keys"},
