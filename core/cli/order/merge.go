@@ -82,6 +82,9 @@ func otherDatabaseState(from, to string) (others []string) {
 		if err != nil {
 			continue
 		}
+		if suffix != "" && have.Size() == 0 { // a reader can leave an empty companion behind
+			continue
+		}
 		if !have.Mode().IsRegular() {
 			others = append(others, to+suffix)
 		} else if same, _ := sameContent(from+suffix, to+suffix); !same {
