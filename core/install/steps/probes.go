@@ -34,7 +34,7 @@ type probeBaseline struct {
 	contents artifact.Contents
 	status   wire.AgentStatus // zero if the agent was down
 	watched  bool             // the update that recorded it had Deps.RequiredUptime
-	passed   bool             // an update without Deps.RequiredUptime found no broken probe
+	passed   bool             // the update was automatic, or found no broken probe without Deps.RequiredUptime
 }
 
 // storedBaseline is the content of agentpath.ProbeBaselineFile.
@@ -100,6 +100,7 @@ func (op *updater) recordProbeBaseline(ctx context.Context) error {
 	}
 
 	op.probeBaseline = &probeBaseline{contents: current.Contents, status: status, watched: watched}
+	op.probeBaseline.passed = op.isAutomatic // weeks can pass until a requested update, which must not blame this one
 	op.storeProbeBaseline(ctx)
 	return nil
 }
