@@ -18,16 +18,20 @@ const takeoverWindow = 10 * time.Second
 // startHangUpTimer starts the time in which a client must attach. The caller holds the mutex.
 func (s *session) startHangUpTimer(timeout time.Duration) {
 	s.stopHangUpTimer()
-	hasLeftForGood := s.cfg.HangUpOnDisconnect && timeout == 0
-	if hasLeftForGood && s.attachedCountLocked() == 0 { // the command may have ended already, and then gets no timer
-		s.wg.Go(s.markAbandoned)
-	}
-
 	if s.cfg.EndInputOnDisconnect {
 		timeout = max(timeout, takeoverWindow)
 	}
 	if (s.cfg.HangUpOnDisconnect || s.cfg.EndInputOnDisconnect) && s.cmd != nil && s.exit == nil && s.attachedCountLocked() == 0 {
 		s.hangUpTimer = time.AfterFunc(timeout, s.hangUpIfUnattached)
+	}
+}
+
+// markIfAbandonedBy is called when a client has disconnected. It also covers a command that has ended already, and so gets no
+// timer. The caller holds the mutex.
+func (s *session) markIfAbandonedBy(c *conn) {
+	starterHasLeft := c.attachRequest.ClientID == s.cfg.ID && c.reconnectTimeout() == 0
+	if s.cfg.HangUpOnDisconnect && starterHasLeft && s.attachedCountLocked() == 0 {
+		s.wg.Go(s.markAbandoned)
 	}
 }
 
