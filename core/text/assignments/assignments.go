@@ -52,6 +52,9 @@ func Mask(argv []string) []string {
 
 	m := &masker{marks: make([]mark, size)}
 	m.maskCommand(words, 0)
+	if words[0].isAssignment() { // no shell reads it, so the user has mistyped a command
+		m.maskValue(words[0])
+	}
 
 	masked := make([]string, len(argv))
 	marks := m.marks

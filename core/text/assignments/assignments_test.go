@@ -44,6 +44,7 @@ func TestMaskHidesOnlyLiteralValuesBeforeCommand(t *testing.T) {
 
 func TestMaskHidesWholeValue(t *testing.T) {
 	for _, row := range []struct{ argv, want []string }{
+		{[]string{"A=secret psql"}, []string{"A=***"}},
 		{[]string{"env", "A=$(a b;c)", "dd", "of=x"}, []string{"env", "A=***", "dd", "of=x"}},
 		{[]string{"sh", "-c", `A='a $b;'"'"'c' run`}, []string{"sh", "-c", `A='***'""'' run`}},
 		{[]string{"sh", "-c", `A=a\ \$b B="a\"b$" run`}, []string{"sh", "-c", `A=*** B="***" run`}},
