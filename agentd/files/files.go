@@ -79,7 +79,7 @@ type Files struct {
 	Home  string // relative paths start here
 	Umask fs.FileMode
 
-	ownerNames ownerCache
+	ownerNames OwnerCache
 	lockOwner  *Files // if set, this Files uses the locks of parent (see WithTree)
 
 	mu         sync.Mutex
@@ -181,7 +181,7 @@ func (f *Files) describe(at string, st fs.FileInfo) *wire.FileInfo {
 		Mode: fmt.Sprintf("%04o", durable.UnixPermissions(st.Mode())), ModifiedAt: wire.Time{Time: st.ModTime()}, ETag: etag(st)}
 	if s, ok := st.Sys().(*syscall.Stat_t); ok {
 		i.UID, i.GID = int(s.Uid), int(s.Gid)
-		i.User, i.Group = f.ownerNames.lookup(i.UID, i.GID)
+		i.User, i.Group = f.ownerNames.Lookup(i.UID, i.GID)
 	}
 
 	if i.Type == wire.FileSymlink {

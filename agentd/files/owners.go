@@ -13,16 +13,16 @@ const (
 	ownerCacheLifetime = 5 * time.Second
 )
 
-// ownerCache caches the names of users and groups, so that a listing does not read /etc/passwd for each
+// OwnerCache caches the names of users and groups, so that a listing does not read /etc/passwd for each
 // file. The zero value is ready to use.
-type ownerCache struct {
+type OwnerCache struct {
 	mu         sync.Mutex
 	createdAt  time.Time
 	namesByIDs map[[2]int][2]string
 }
 
-// lookup looks up the user name for uid and the group name for gid. An unknown ID yields "".
-func (o *ownerCache) lookup(uid, gid int) (userName, groupName string) {
+// Lookup returns the user name for uid and the group name for gid. An unknown ID yields "".
+func (o *OwnerCache) Lookup(uid, gid int) (userName, groupName string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 

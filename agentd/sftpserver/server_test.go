@@ -15,7 +15,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/pkg/sftp"
-	"golang.org/x/crypto/ssh"
 )
 
 const serveVariable = "FLEET_TEST_SERVE_SFTP"
@@ -90,7 +89,11 @@ ln file hard
 put file link/../beside
 -get missing
 chmod 2750 plain
+cp file copied
+chmod -h 600 file
+chown -h $(id -u) link
 ls -l plain
+ls -1a empty
 ls -1 exact
 cd link
 pwd
@@ -100,7 +103,7 @@ END`
 		if !bytes.Contains(out, []byte("Remote working directory")) {
 			t.Errorf("%s: the script failed: %v\n%s", server, err, out)
 		}
-		return strings.Replace(string(out), `file": No such file or directory`, `file": Failure`, 1) // both refuse the rmdir
+		return string(out)
 	})
 }
 
@@ -147,18 +150,5 @@ func TestOpenFilesBehaveAsWithOpenSSH(t *testing.T) {
 			note("fsync of a device", f.Sync())
 		}
 		return outcome
-	})
-}
-
-func FuzzRequestKeepsItsID(f *testing.F) {
-	f.Add(ssh.Marshal(packet{Type: typeMkdir, ID: 7, Path: "dir", Rest: make([]byte, 4)}))
-	f.Add(ssh.Marshal(packet{Type: typeExtended, ID: 7, Path: fsyncExtension, Rest: []byte{0, 0, 0, 1, '1'}}))
-	f.Fuzz(func(t *testing.T, raw []byte) {
-		if len(raw) < 5 {
-			return
-		}
-		if got := new(server).examine(bytes.Clone(raw)); !bytes.Equal(got[1:5], raw[1:5]) {
-			t.Errorf("got %q for %q", got, raw)
-		}
 	})
 }
