@@ -60,7 +60,7 @@ func withStandIn(t *testing.T, startsAttached bool, test func(x *standInTest)) {
 		x.cfg.SessionDir = dir
 		x.cfg.StartsAttached = startsAttached
 		x.input = newInput(x, true)
-		x.adoptTerminal(newTerminal(nil, windowSize{24, 80}))
+		x.adoptTerminal(newTerminal(nil, windowSize{rows: 24, cols: 80}))
 		go x.input.run()
 
 		go x.injectRepliesLoop()

@@ -25,7 +25,18 @@ const (
 	maxMarks = 128
 )
 
-type windowSize struct{ rows, cols uint16 }
+type windowSize struct {
+	rows, cols    uint16
+	width, height uint16 // in pixels
+}
+
+func initialSize(want *wire.PTY) windowSize {
+	return windowSize{rows: want.Rows, cols: want.Cols, width: want.Width, height: want.Height}
+}
+
+func (s windowSize) winsize() *unix.Winsize {
+	return &unix.Winsize{Row: s.rows, Col: s.cols, Xpixel: s.width, Ypixel: s.height}
+}
 
 // terminalCheckpoint is a place in the output at which a client can begin.
 type terminalCheckpoint struct {
@@ -208,7 +219,9 @@ func (t *terminal) forceProgramRedraw() {
 	}
 
 	t.shrunkForRedraw = true
-	t.setPTYSize(windowSize{t.size.rows - 1, t.size.cols})
+	shrunk := t.size
+	shrunk.rows--
+	t.setPTYSize(shrunk)
 	time.AfterFunc(redrawDelay, func() { // after the session's end, the file is closed and nothing happens
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -242,7 +255,7 @@ func (t *terminal) programTitleAndAlert() (status wire.SessionStatus) {
 }
 
 func (t *terminal) setPTYSize(size windowSize) {
-	t.withFD(func(fd int) { unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: size.rows, Col: size.cols}) })
+	t.withFD(func(fd int) { unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, size.winsize()) })
 }
 
 // foregroundGroup returns the foreground process group, or 0.
@@ -258,8 +271,8 @@ func (t *terminal) withFD(use func(fd int)) {
 	}
 }
 
-// startInTerminal starts a command in a new pseudo-terminal, and returns the master side. The terminal has IUTF8, so that
-// Backspace erases a whole character.
+// startInTerminal starts a command in a new pseudo-terminal, and returns the master side. Unless the modes say otherwise, the
+// terminal has IUTF8, so that Backspace erases a whole character.
 func startInTerminal(cmd *exec.Cmd, want *wire.PTY) (_ *os.File, err error) {
 	master, tty, err := pty.Open()
 	if err != nil {
@@ -278,14 +291,18 @@ func startInTerminal(cmd *exec.Cmd, want *wire.PTY) (_ *os.File, err error) {
 	}
 
 	settings.Iflag |= unix.IUTF8
+	applyModes(settings, want.Modes)
 	if err := unix.IoctlSetTermios(int(tty.Fd()), setTermios, settings); err != nil {
 		return nil, err
 	}
 
-	if err := pty.Setsize(master, &pty.Winsize{Rows: want.Rows, Cols: want.Cols}); err != nil {
+	if err := unix.IoctlSetWinsize(int(tty.Fd()), unix.TIOCSWINSZ, initialSize(want).winsize()); err != nil {
 		return nil, err
 	}
 
+	if want.SetsSSHTTY {
+		cmd.Env = append(slices.Clip(cmd.Env), "SSH_TTY="+tty.Name())
+	}
 	cmd.Stdin = tty
 	cmd.Stdout = tty
 	cmd.Stderr = tty

@@ -12,3 +12,9 @@ func processName(pid int) string {
 	}
 	return unix.ByteSliceToString(p.Proc.P_comm[:])
 }
+
+// termiosFlags is the type of the flags in unix.Termios.
+type termiosFlags = uint64
+
+// disabledCharacter is _POSIX_VDISABLE.
+const disabledCharacter = 0xff

@@ -23,7 +23,7 @@ type recording struct {
 }
 
 func newRecording(t testing.TB) *recording {
-	r := &recording{t: t, dir: t.TempDir(), terminal: newTerminal(nil, windowSize{24, 80})}
+	r := &recording{t: t, dir: t.TempDir(), terminal: newTerminal(nil, windowSize{rows: 24, cols: 80})}
 	var err error
 	if r.spool, err = outputspool.Create(filepath.Join(r.dir, SpoolDir), 16<<20, true); err != nil {
 		t.Fatal(err)

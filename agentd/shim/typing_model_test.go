@@ -182,7 +182,7 @@ func (p typingPlan) run(t *testing.T) (discarded bool, err error) {
 
 func (m *typingRun) play() {
 	m.host.input = newInput(m, true)
-	m.host.adoptTerminal(newTerminal(nil, windowSize{24, 80}))
+	m.host.adoptTerminal(newTerminal(nil, windowSize{rows: 24, cols: 80}))
 	m.wg.Go(m.host.input.run)
 	m.print("$ ")
 	ctx, stop := context.WithCancel(context.Background())

@@ -126,6 +126,34 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 	}
 }
 
+// deadRelay has one connection that was open already. Later, the relay waits for its machine in vain.
+type deadRelay struct {
+	*agent
+	vainWaits int
+}
+
+func (r *deadRelay) Dial(ctx context.Context) (net.Conn, error) {
+	if r.connections() == 0 {
+		return r.agent.Dial(ctx)
+	}
+	r.vainWaits++
+	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "did not connect")
+}
+
+func TestRunWaitsOnceForMachineAtRelay(t *testing.T) { // R50
+	synctest.Test(t, func(t *testing.T) {
+		silent, _ := newAgent(t, func(int, net.Conn, *http.Request) {})
+		relay := &deadRelay{agent: silent}
+		c := New(relay)
+		defer c.Close()
+
+		id, _, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
+		if id == "" || fault.CodeOf(err) != "connection_lost" || relay.vainWaits != 1 {
+			t.Errorf("got the ID %q and %v after %d waits; want an unknown start after one", id, err, relay.vainWaits)
+		}
+	})
+}
+
 func TestRunReturnsNoIDAfterRefusal(t *testing.T) {
 	_, c := newAgent(t, func(n int, nc net.Conn, r *http.Request) {
 		// If an earlier request had started the session, the agent would return that session. A refusal therefore

@@ -41,8 +41,8 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 		t.Fatalf("ParseLostRange: got from %v, %v, error %v; want from 3, to 9 and no error", from, to, err)
 	}
 
-	if rows, cols, err := ParseResize(next(Resize)); err != nil || rows != 24 || cols != 80 {
-		t.Fatalf("ParseResize: got rows %v, cols %v, error %v; want rows 24, cols 80 and no error", rows, cols, err)
+	if rows, cols, err := ParseSize(next(Resize)); err != nil || rows != 24 || cols != 80 {
+		t.Fatalf("ParseSize: got rows %v, cols %v, error %v; want rows 24, cols 80 and no error", rows, cols, err)
 	}
 
 	next(Ping)

@@ -17,7 +17,7 @@ func FuzzPayloads(f *testing.F) {
 		offset, data, dataErr := ParseData(p)
 		only, offsetErr := ParseOffset(p)
 		from, to, lostErr := ParseLostRange(p)
-		_, _, resizeErr := ParseResize(p)
+		_, _, resizeErr := ParseSize(p)
 
 		var exit ExitStatus
 		for _, err := range []error{dataErr, offsetErr, lostErr, resizeErr, ParseJSON(p, &exit)} {
