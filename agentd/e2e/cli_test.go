@@ -105,6 +105,8 @@ func (t cliTarget) StartOrStopAgent(_ context.Context, verb string) (*wire.Agent
 	return &s, json.Unmarshal([]byte(out), &s)
 }
 
+func (cliTarget) AwaitSignOfLife(context.Context) error { return nil }
+
 func TestExecCommand(t *testing.T) { // R33, R34
 	t.Parallel()
 	m, _, _ := installed(t)

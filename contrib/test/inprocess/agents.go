@@ -197,6 +197,8 @@ func (t fakeTarget) StartOrStopAgent(context.Context, string) (*wire.AgentStatus
 	return &wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Machine: t.m.ID}, nil
 }
 
+func (fakeTarget) AwaitSignOfLife(context.Context) error { return nil }
+
 func (a *Agents) open(_ context.Context, c *factory.Call, m lookup.Machine) (reach.Target, error) {
 	if m.Link == nil {
 		return nil, fanout.NoSSHDestinationError(c, m)

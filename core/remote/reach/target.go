@@ -21,6 +21,8 @@ type Target interface {
 	// is "start", "stop" or "restart". "restart" is like "start", but does not start an agent that a person has
 	// stopped.
 	StartOrStopAgent(ctx context.Context, verb string) (*wire.AgentStatus, error)
+	// AwaitSignOfLife returns nil once anything has arrived from the machine, even if its agent is down. It connects if necessary.
+	AwaitSignOfLife(ctx context.Context) error
 	Close() error
 }
 

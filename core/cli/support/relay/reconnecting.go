@@ -98,6 +98,11 @@ func (l *reconnectingTarget) Token(ctx context.Context, renew bool) (token secre
 	return token, err
 }
 
+// AwaitSignOfLife implements reach.Target.
+func (l *reconnectingTarget) AwaitSignOfLife(ctx context.Context) error {
+	return l.doWithRenewal(ctx, func(t *relayTarget) error { return t.AwaitSignOfLife(ctx) })
+}
+
 // StartOrStopAgent implements reach.Target.
 func (l *reconnectingTarget) StartOrStopAgent(_ context.Context, verb string) (*wire.AgentStatus, error) {
 	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a relayed connection", verb)

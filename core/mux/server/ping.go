@@ -1,0 +1,38 @@
+package server
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/fault"
+)
+
+// awaitSignOfLife serves mux.OpPing. Any data counts, because the reply to a keepalive can wait behind a copy on a slow link.
+// The keepalive's own timeout ends the wait for a silent host.
+func (a *requester) awaitSignOfLife(ctx context.Context) error {
+	w, err := a.server.acquireConn(a.hello)
+	if err != nil {
+		return err
+	}
+	defer w.release()
+
+	// ensureConnected would start a second login whenever a full link delays the reply, and servers ban clients for that.
+	w.mu.Lock()
+	conn := w.liveConn()
+	w.mu.Unlock()
+	if conn == nil {
+		_, err := a.server.ensureConnected(ctx, w, a)
+		return err
+	}
+
+	arrival := conn.NotifyOnNextData()
+	a.server.wg.Go(conn.Ping)
+
+	select {
+	case <-arrival:
+		return nil
+	case <-conn.Done():
+		return fault.New(fault.Unreachable, "unreachable", "lost the connection to %s", a.hello.Host)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
