@@ -28,7 +28,7 @@ import (
 
 const (
 	maxListeners = 64
-	// maxPendingConns limits how many accepted connections can wait for the client on one listener. The kernel queues
+	// maxPendingConns limits how many accepted connections can wait for the client on one socket. The kernel queues
 	// the rest.
 	maxPendingConns = 64
 	// takeTimeout is how long an incoming connection waits for the client to accept it. Set.TakeConn waits equally
@@ -46,25 +46,32 @@ type Set struct {
 
 // Listener is one port or socket.
 type Listener struct {
-	socket       net.Listener
+	sockets      []net.Listener // two with Place.BothLoopbacks, if both are available
 	pendingConns chan net.Conn
 }
 
-// Open listens on `address`, which is either a loopback host:port or the absolute path of a UNIX socket. The
-// caller must call leave() when the client disconnects. All errors are of type *wire.Refusal.
-func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
+// Place says where to listen.
+type Place struct {
+	// Address is either a loopback host:port or the absolute path of a UNIX socket.
+	Address string
+	// BothLoopbacks uses the port of Address on 127.0.0.1 and on ::1. As with sshd, one of them is enough.
+	BothLoopbacks bool
+}
+
+// Open starts a listener. The caller must call leave() when the client disconnects. All errors are of type *wire.Refusal.
+func (s *Set) Open(id string, at Place) (_ *Listener, leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	if old := s.byID[id]; old != nil {
-		old.socket.Close()
+		old.close()
 	} else if len(s.byID) >= maxListeners {
 		return nil, nil, wire.NewRefusal(wire.CodeBusy, "too many reverse forwards (limit %d)", maxListeners)
 	}
 
 	l := &Listener{pendingConns: make(chan net.Conn)}
-	if l.socket, err = listen(address); err != nil {
-		return nil, nil, listenRefusal(address, err)
+	if l.sockets, err = at.listen(); err != nil {
+		return nil, nil, listenRefusal(at.Address, err)
 	}
 	if s.byID == nil {
 		s.byID = map[string]*Listener{}
@@ -74,10 +81,47 @@ func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 	return l, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if l.socket.Close(); s.byID[id] == l {
+		l.close()
+		if s.byID[id] == l {
 			delete(s.byID, id)
 		}
 	}, nil
+}
+
+func (l *Listener) close() {
+	for _, s := range l.sockets {
+		s.Close()
+	}
+}
+
+func (p Place) listen() ([]net.Listener, error) {
+	if p.BothLoopbacks {
+		at, err := agentpath.ParseLoopback(p.Address)
+		if err != nil {
+			return nil, err
+		}
+		return listenOnLoopbacks(int(at.Port()))
+	}
+
+	l, err := listen(p.Address)
+	return []net.Listener{l}, err
+}
+
+// listenOnLoopbacks returns the error of IPv4 if neither address is available, because many machines have no IPv6.
+func listenOnLoopbacks(port int) (sockets []net.Listener, _ error) {
+	four, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+	if err == nil {
+		sockets = append(sockets, four)
+		port = four.Addr().(*net.TCPAddr).Port
+	}
+	if six, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv6loopback, Port: port}); err == nil {
+		sockets = append(sockets, six)
+	}
+
+	if len(sockets) == 0 {
+		return nil, err
+	}
+	return sockets, nil
 }
 
 func listen(address string) (net.Listener, error) {
@@ -125,7 +169,7 @@ func listenRefusal(address string, err error) error {
 }
 
 // Address returns the listener's socket path, or its host and actual port.
-func (l *Listener) Address() string { return l.socket.Addr().String() }
+func (l *Listener) Address() string { return l.sockets[0].Addr().String() }
 
 // Serve notifies the client of incoming connections, using the wire.UpgradeReverse protocol. It returns when
 // the context ends, the client disconnects or the listener is replaced.
@@ -137,7 +181,7 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 
 	wg.Go(func() {
 		<-ctx.Done()
-		l.socket.Close()
+		l.close()
 		client.Close()
 	})
 
@@ -151,9 +195,20 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 		}
 	})
 
+	for _, s := range l.sockets {
+		wg.Go(func() {
+			defer cancel()
+			l.acceptAndOffer(ctx, client, s, &wg)
+		})
+	}
+	<-ctx.Done()
+}
+
+// acceptAndOffer returns when the socket is closed.
+func (l *Listener) acceptAndOffer(ctx context.Context, client net.Conn, from net.Listener, wg *sync.WaitGroup) {
 	for slots := make(chan struct{}, maxPendingConns); ; {
 		slots <- struct{}{}
-		conn, ok := socket.AcceptWithRetry(l.socket)
+		conn, ok := socket.AcceptWithRetry(from)
 		if !ok {
 			return
 		}

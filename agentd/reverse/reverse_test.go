@@ -14,7 +14,7 @@ import (
 
 func TestListensOnlyOnLoopback(t *testing.T) {
 	for _, address := range []string{"", ":0", "0.0.0.0:0", "[::]:0", "localhost:0", "@abstract", "relative.sock"} {
-		if l, leave, err := new(Set).Open("id", address); err == nil {
+		if l, leave, err := new(Set).Open("id", Place{Address: address}); err == nil {
 			t.Errorf("%q listens on %s", address, l.Address())
 			leave()
 		}
@@ -31,7 +31,7 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 	var s Set
 	refused := func(path, why string) {
 		t.Helper()
-		if _, _, err := s.Open("other", path); err == nil || !strings.Contains(err.Error(), why) {
+		if _, _, err := s.Open("other", Place{Address: path}); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: want %q, got %v", path, why, err)
 		}
 	}
@@ -51,7 +51,7 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 	dead.Close()
 	var leave [2]func()
 	for i := range leave {
-		if _, leave[i], err = s.Open("id", dir+"/s"); err != nil {
+		if _, leave[i], err = s.Open("id", Place{Address: dir + "/s"}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestListenerEndsAMinuteAfterTheLastHeartbeat(t *testing.T) {
 		client, agent := net.Pipe()
 		time.AfterFunc(wire.ReverseHeartbeat, func() { client.Write([]byte{0}) })
 		began := time.Now()
-		(&Listener{socket: &idle{closed: make(chan struct{})}}).Serve(t.Context(), agent)
+		(&Listener{sockets: []net.Listener{&idle{closed: make(chan struct{})}}}).Serve(t.Context(), agent)
 		if took := time.Since(began); took != wire.ReverseHeartbeat+time.Minute {
 			t.Errorf("the listener ended after %v", took)
 		}

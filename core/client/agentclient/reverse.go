@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -22,13 +23,23 @@ type RemoteListener struct {
 
 	client             *Client
 	urlPath            string
+	bothLoopbacks      bool
 	initialControlConn net.Conn
 }
 
 // Listen opens a listener on the machine, at a loopback address with a port or at the path of a UNIX
 // socket. The caller must call Serve, which closes the listener when it returns.
-func (c *Client) Listen(ctx context.Context, address string) (l *RemoteListener, err error) {
-	l = &RemoteListener{client: c, urlPath: wire.PathReverse + "/" + rand.Text()}
+func (c *Client) Listen(ctx context.Context, address string) (*RemoteListener, error) {
+	return c.listen(ctx, address, false)
+}
+
+// ListenOnLocalhost is like Listen, for a port on both 127.0.0.1 and ::1. It succeeds if either is available.
+func (c *Client) ListenOnLocalhost(ctx context.Context, port uint16) (*RemoteListener, error) {
+	return c.listen(ctx, fmt.Sprintf("127.0.0.1:%d", port), true)
+}
+
+func (c *Client) listen(ctx context.Context, address string, bothLoopbacks bool) (l *RemoteListener, err error) {
+	l = &RemoteListener{client: c, urlPath: wire.PathReverse + "/" + rand.Text(), bothLoopbacks: bothLoopbacks}
 	if l.initialControlConn, l.Address, err = l.dialControlConn(ctx, address); err != nil {
 		return nil, err
 	}
@@ -36,7 +47,12 @@ func (c *Client) Listen(ctx context.Context, address string) (l *RemoteListener,
 }
 
 func (l *RemoteListener) dialControlConn(ctx context.Context, address string) (_ net.Conn, chosen string, _ error) {
-	conn, header, err := l.client.dialUpgrade(ctx, l.urlPath+"?"+url.Values{"listen": {address}}.Encode(), wire.UpgradeReverse)
+	query := url.Values{"listen": {address}}
+	if l.bothLoopbacks {
+		query.Set("both", "1")
+	}
+
+	conn, header, err := l.client.dialUpgrade(ctx, l.urlPath+"?"+query.Encode(), wire.UpgradeReverse)
 	chosen, _ = url.PathUnescape(header.Get(wire.HeaderListen))
 	return conn, chosen, err
 }
