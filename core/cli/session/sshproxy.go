@@ -66,7 +66,7 @@ func runSSHProxy(ctx context.Context, c *factory.Call, via reach.Reach, opts ssh
 	}
 
 	return sshproxy.Serve(ctx, sshproxy.Config{
-		In: c.Stdin, Out: c.Stdout.Raw(), HostKey: hostKey, HasNoStderr: isDiscarded(c.Stderr.Raw()),
+		In: c.Stdin, Out: c.Stdout.Raw(), HostKey: hostKey, HasNoStderr: isDiscarded(c.Stderr.Raw()), OnLogin: leaveTerminalJob,
 		Connect: func(ctx context.Context, user string) (*reach.Agent, error) {
 			return opts.connect(reach.WithAttendingUser(ctx), c, via, setup, user)
 		},
@@ -111,3 +111,7 @@ func isDiscarded(w io.Writer) bool {
 	null, _ := os.Stat(os.DevNull)
 	return os.SameFile(got, null)
 }
+
+// leaveTerminalJob moves this process out of the job of the ssh that started it. With ControlPersist, other commands share
+// this proxy, and Ctrl-Z in the first one must not stop them. The call fails if the process leads a group already.
+func leaveTerminalJob() { syscall.Setsid() }

@@ -4,15 +4,12 @@ import (
 	"context"
 	"io"
 	"net"
-	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/text/printable"
@@ -55,7 +52,7 @@ func forwardTarget(kind string, payload []byte) string {
 		return socketPath(to.HostOrPath)
 	case err != nil, kind != "direct-tcpip", strings.Contains(to.HostOrPath, "/"): // a SOCKS client must not reach a socket
 		return ""
-	case to.HostOrPath == "localhost", to.HostOrPath == "127.0.0.1":
+	case to.HostOrPath == "localhost":
 		return strconv.Itoa(int(to.Port))
 	}
 	return net.JoinHostPort(to.HostOrPath, strconv.Itoa(int(to.Port)))
@@ -83,84 +80,4 @@ func splice(ctx context.Context, channel ssh.Channel, requests <-chan *ssh.Reque
 		close(closed)
 	}()
 	socket.HopSplice{Hop: far, Far: channel, FarLost: closed, NoDrainTimeout: true}.Run()
-}
-
-// tcpAddress is the payload of tcpip-forward, and half of that of forwarded-tcpip.
-type tcpAddress struct {
-	Host string
-	Port uint32
-}
-
-// serveListenRequests serves ssh -R.
-func (p *proxy) serveListenRequests(ctx context.Context, requests <-chan *ssh.Request) {
-	stops := map[string]context.CancelFunc{} // by the payload that cancels the forward
-	for {
-		var r *ssh.Request
-		select {
-		case <-ctx.Done():
-		case r = <-requests:
-		}
-		if r == nil {
-			return
-		}
-
-		if stop := stops[string(r.Payload)]; stop != nil && strings.HasPrefix(r.Type, "cancel-") {
-			stop()
-			delete(stops, string(r.Payload))
-			r.Reply(true, nil)
-		} else if key, stop := p.listen(ctx, r); stop != nil {
-			stops[string(key)] = stop
-		} else {
-			r.Reply(false, nil) // a refusal is also the answer to a keepalive
-		}
-	}
-}
-
-// listen accepts a request, or returns nil. Like sshd without GatewayPorts, the machine listens only on its loopback interface.
-func (p *proxy) listen(ctx context.Context, r *ssh.Request) (key []byte, stop context.CancelFunc) {
-	var tcp tcpAddress
-	var unix struct{ Path string }
-	var address string
-	switch {
-	case r.Type == "tcpip-forward" && ssh.Unmarshal(r.Payload, &tcp) == nil:
-		address = net.JoinHostPort("127.0.0.1", strconv.Itoa(int(tcp.Port)))
-	case r.Type == "streamlocal-forward@openssh.com" && ssh.Unmarshal(r.Payload, &unix) == nil:
-		address = socketPath(unix.Path)
-	default:
-		return nil, nil
-	}
-
-	l, err := p.agent.Listen(ctx, address)
-	if err != nil {
-		p.agent.PrintConnectionNotice(fault.Of(err).Msg)
-		return nil, nil
-	}
-
-	kind, key := "forwarded-streamlocal@openssh.com", r.Payload
-	origin := ssh.Marshal(struct{ Reserved string }{})
-	var reply []byte
-	if at, err := netip.ParseAddrPort(l.Address); err == nil {
-		tcp.Port = uint32(at.Port())
-		kind, key = "forwarded-tcpip", ssh.Marshal(tcp)
-		origin = ssh.Marshal(tcpAddress{"127.0.0.1", tcp.Port})
-		reply = ssh.Marshal(struct{ Port uint32 }{tcp.Port})
-	}
-	r.Reply(true, reply)
-
-	listening, stop := context.WithCancel(ctx)
-	arrived := func() { p.tryStart(func() { p.serveIncoming(ctx, l, kind, slices.Concat(key, origin)) }) }
-	p.work.Go(func() { l.Serve(listening, func(string) {}, arrived) })
-	return key, stop
-}
-
-func (p *proxy) serveIncoming(ctx context.Context, l *agentclient.RemoteListener, kind string, payload []byte) {
-	far, err := l.Accept(ctx)
-	if err != nil {
-		return
-	}
-	defer far.Close()
-
-	if channel, requests, err := p.conn.OpenChannel(kind, payload); err == nil {
-		splice(ctx, channel, requests, far)
-	}
 }

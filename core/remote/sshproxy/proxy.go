@@ -6,6 +6,9 @@
 //   - It authenticates nobody, so it serves only the pipes of the ssh that started it, and never listens on a socket.
 //   - The login succeeds only once the machine is reached. ssh's ConnectTimeout is over by then, and a failure leaves no ControlMaster.
 //   - When ssh leaves, its commands are hung up, as by sshd.
+//   - A keepalive is answered only after a sign of life from the machine.
+//
+// TestPlainSSHBehavesAsSSHD in contrib/test/e2e compares it with sshd, and names the differences.
 package sshproxy
 
 import (
@@ -13,6 +16,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -38,6 +42,8 @@ type Config struct {
 	HostKey ssh.Signer
 	// Connect reaches the machine for the user name that ssh has sent. Serve closes the agent.
 	Connect func(ctx context.Context, user string) (*reach.Agent, error)
+	// OnLogin is called once the machine is reached. From then on, fleet asks the user nothing.
+	OnLogin func()
 	// Describe returns an error as fleet prints it.
 	Describe func(error) string
 	// HasNoStderr makes Connect's error travel in a banner. With ControlPersist, ssh discards its proxy's standard error.
@@ -51,6 +57,8 @@ type proxy struct {
 	end   context.CancelCauseFunc // with io.EOF if ssh has left
 	slots chan struct{}           // one for each open channel
 	work  sync.WaitGroup
+
+	openTerminals atomic.Int32 // running sessions with a terminal
 }
 
 // Serve answers ssh until it leaves, or the context ends. The process must then exit, which ends the library's goroutines.
@@ -67,7 +75,8 @@ func Serve(ctx context.Context, c Config) error {
 		end(err)
 	} else {
 		p.conn = conn
-		p.work.Go(func() { p.serveListenRequests(ctx, requests) })
+		p.OnLogin()
+		p.work.Go(func() { p.serveGlobalRequests(ctx, requests) })
 		p.serveChannels(ctx, channels)
 		p.drain()
 	}
@@ -78,27 +87,37 @@ func Serve(ctx context.Context, c Config) error {
 	return nil
 }
 
+// serverConfig accepts the method "none", and any key, because SSH libraries skip that method (RFC 4252, section 5.2).
 func (p *proxy) serverConfig(ctx context.Context) *ssh.ServerConfig {
 	var banners ssh.ServerPreAuthConn
 	config := &ssh.ServerConfig{ServerVersion: version, NoClientAuth: true}
 	config.AddHostKey(p.HostKey)
 	config.PreAuthConnCallback = func(conn ssh.ServerPreAuthConn) { banners = conn }
-	config.NoClientAuthCallback = func(login ssh.ConnMetadata) (_ *ssh.Permissions, err error) {
-		defer keepClientWaiting(ctx, banners)()
-
-		if p.agent, err = p.Connect(ctx, login.User()); err == nil {
-			p.agent.SetPerson(unseenUser{})
-			err = p.agent.PrefetchToken(ctx)
-		}
-		if err != nil {
-			if p.HasNoStderr {
-				banners.SendAuthBanner(p.Describe(err))
-			}
-			p.end(err)
-		}
-		return nil, err
+	config.NoClientAuthCallback = func(login ssh.ConnMetadata) (*ssh.Permissions, error) {
+		return nil, p.logIn(ctx, login.User(), banners)
+	}
+	config.PublicKeyCallback = func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) { return nil, nil }
+	config.VerifiedPublicKeyCallback = func(login ssh.ConnMetadata, _ ssh.PublicKey, _ *ssh.Permissions, _ string) (*ssh.Permissions, error) {
+		return nil, p.logIn(ctx, login.User(), banners)
 	}
 	return config
+}
+
+// logIn reaches the machine, or ends the connection.
+func (p *proxy) logIn(ctx context.Context, user string, banners ssh.ServerPreAuthConn) (err error) {
+	defer keepClientWaiting(ctx, banners)()
+
+	if p.agent, err = p.Connect(ctx, user); err == nil {
+		p.agent.SetPerson(unseenUser{})
+		err = p.agent.PrefetchToken(ctx)
+	}
+	if err != nil {
+		if p.HasNoStderr {
+			banners.SendAuthBanner(p.Describe(err))
+		}
+		p.end(err)
+	}
+	return err
 }
 
 // unseenUser lets fleet replace a relay that has run out, as in fleet shell. The terminal belongs to ssh, so fleet cannot ask anything.

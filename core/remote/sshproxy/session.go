@@ -5,8 +5,6 @@ import (
 	"errors"
 	"io"
 	"strings"
-	"sync/atomic"
-	"syscall"
 
 	"golang.org/x/crypto/ssh"
 
@@ -20,23 +18,37 @@ import (
 
 // session is a session channel (RFC 4254, section 6).
 type session struct {
-	ssh.Channel
-	request      wire.SessionRequest // belongs to runSession once isStarted is set
-	wantsAgent   bool
-	isStarted    bool
-	signals      chan string
-	resizes      chan agentclient.TerminalSize
-	outputClosed atomic.Bool
+	channel        ssh.Channel
+	stdout, stderr *output
+	request        wire.SessionRequest // belongs to runSession once isStarted is set
+	wantsAgent     bool
+	isStarted      bool
+	signals        chan string
+	resizes        chan agentclient.TerminalSize
+	outputClosed   chan struct{} // closed when ssh reports that nobody reads its output
 }
 
 func newSession(channel ssh.Channel) *session {
 	// Debian's bash reads ~/.bashrc for a command only if it finds SSH_CLIENT.
 	env := map[string]string{"SSH_CLIENT": "127.0.0.1 0 22", "SSH_CONNECTION": "127.0.0.1 0 127.0.0.1 22"}
+	closed := make(chan struct{})
 	return &session{
-		Channel: channel,
-		request: wire.SessionRequest{ID: wire.NewSessionID(), OpenStdin: true, HangUpOnDisconnect: true, Env: env},
-		signals: make(chan string, 8),
-		resizes: make(chan agentclient.TerminalSize, 1),
+		channel:      channel,
+		stdout:       &output{stream: channel, closed: closed},
+		stderr:       &output{stream: channel.Stderr(), closed: closed, isStderr: true},
+		request:      wire.SessionRequest{ID: wire.NewSessionID(), OpenStdin: true, HangUpOnDisconnect: true, Env: env},
+		signals:      make(chan string, 8),
+		resizes:      make(chan agentclient.TerminalSize, 1),
+		outputClosed: closed,
+	}
+}
+
+func (s *session) isOutputClosed() bool {
+	select {
+	case <-s.outputClosed:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -75,12 +87,8 @@ func (s *session) handle(r *ssh.Request) bool {
 	parse := func(into any) bool { return ssh.Unmarshal(r.Payload, into) == nil }
 	var word struct{ Text string }
 	var variable struct{ Name, Value string }
-	var size struct{ Cols, Rows, Width, Height uint32 }
-	var pty struct {
-		Term                      string
-		Cols, Rows, Width, Height uint32
-		Modes                     string
-	}
+	var size windowSize
+	var terminal terminalRequest
 
 	switch {
 	case r.Type == "window-change" && parse(&size):
@@ -88,15 +96,17 @@ func (s *session) handle(r *ssh.Request) bool {
 		case <-s.resizes:
 		default:
 		}
-		s.resizes <- agentclient.TerminalSize{Rows: uint16(size.Rows), Cols: uint16(size.Cols)}
+		s.resizes <- size.terminalSize()
 	case r.Type == "signal" && parse(&word) && len(s.signals) < cap(s.signals):
 		s.signals <- word.Text
-	case r.Type == "eow@openssh.com":
-		s.outputClosed.Store(true)
+	case r.Type == "eow@openssh.com" && !s.isOutputClosed():
+		close(s.outputClosed)
+	case r.Type == "break": // it has no effect on a pseudo-terminal
+		return s.request.PTY != nil
 	case s.isStarted:
 		return false
-	case r.Type == "pty-req" && parse(&pty):
-		s.request.PTY = &wire.PTY{Term: pty.Term, Rows: uint16(pty.Rows), Cols: uint16(pty.Cols)}
+	case r.Type == "pty-req" && parse(&terminal):
+		s.request.PTY = terminal.pty()
 	case r.Type == "env" && parse(&variable) && acceptsVariable(variable.Name):
 		s.request.Env[variable.Name] = variable.Value
 	case r.Type == "auth-agent-req@openssh.com":
@@ -118,20 +128,12 @@ func acceptsVariable(name string) bool {
 	return strings.HasPrefix(name, "LC_") || name == "LANG" || name == "COLORTERM" || name == "NO_COLOR" || name == "GIT_PROTOCOL"
 }
 
-// Write fails as a pipe does once ssh has said that nobody reads its output.
-func (s *session) Write(b []byte) (int, error) {
-	if s.outputClosed.Load() {
-		return 0, syscall.EPIPE
-	}
-	return s.Channel.Write(b)
-}
-
 // note shows fleet's own text. A terminal is in raw mode.
 func (s *session) note(text string) {
 	if s.request.PTY != nil {
 		text = strings.ReplaceAll(text, "\n", "\r\n")
 	}
-	io.WriteString(s.Stderr(), text)
+	io.WriteString(s.stderr, text)
 }
 
 // runSession runs the command, and reports its end as sshd does. fleet's own failure is the exit code 255.
@@ -152,18 +154,29 @@ func (p *proxy) runSession(ctx context.Context, s *session) error {
 		exit = &frame.ExitStatus{Code: fault.ExecFailure}
 	}
 
-	s.CloseWrite()
+	s.finish(exit)
+	return err
+}
+
+// finish sends the status first, because a ControlMaster can close the channel as soon as it sees the end of the output.
+func (s *session) finish(exit *frame.ExitStatus) {
+	s.sendExit(exit)
+	if !s.isOutputClosed() {
+		s.channel.CloseWrite()
+	}
+}
+
+func (s *session) sendExit(exit *frame.ExitStatus) {
 	if exit.Signal == "" {
-		s.SendRequest("exit-status", false, ssh.Marshal(struct{ Code uint32 }{uint32(exit.Code)}))
-		return err
+		s.channel.SendRequest("exit-status", false, ssh.Marshal(struct{ Code uint32 }{uint32(exit.Code)}))
+		return
 	}
 
-	s.SendRequest("exit-signal", false, ssh.Marshal(struct {
+	s.channel.SendRequest("exit-signal", false, ssh.Marshal(struct {
 		Signal            string
 		CoreDumped        bool
 		Message, Language string
 	}{Signal: exit.Signal, CoreDumped: exit.CoreDumped}))
-	return nil
 }
 
 func (p *proxy) followSession(ctx context.Context, s *session) (*frame.ExitStatus, error) {
@@ -176,11 +189,14 @@ func (p *proxy) followSession(ctx context.Context, s *session) (*frame.ExitStatu
 		s.request.Env["SSH_AUTH_SOCK"] = socket
 	}
 
-	local := agentclient.Attachment{QuotedMachineName: p.agent.QuotedMachineName, Stdin: s, Stdout: s, Stderr: s.Stderr(),
-		Signals: s.signals, Resizes: s.resizes, FailOnOutputGap: true, ConnOutlivesCommand: true}
+	local := agentclient.Attachment{QuotedMachineName: p.agent.QuotedMachineName, Stdin: s.channel, Stdout: s.stdout, Stderr: s.stderr,
+		Signals: s.signals, Resizes: s.resizes, FailOnOutputGap: true, PassesOnBrokenPipe: true, ConnOutlivesCommand: true}
 	if pty := s.request.PTY; pty != nil {
-		local.InitialSize = agentclient.TerminalSize{Rows: pty.Rows, Cols: pty.Cols}
-		local.Stdin = io.MultiReader(s, endless{ctx}) // the agent would type Ctrl-D at the end of the input, and sshd does not
+		p.openTerminals.Add(1)
+		defer p.openTerminals.Add(-1)
+
+		local.InitialSize = agentclient.TerminalSize{Rows: pty.Rows, Cols: pty.Cols, Width: pty.Width, Height: pty.Height}
+		local.Stdin = io.MultiReader(s.channel, endless{ctx}) // the agent would type Ctrl-D at the end of the input, and sshd does not
 		local.OnNotice = func(text string) { s.note("\n" + p.Describe(errors.New(text))) }
 	}
 
