@@ -3,7 +3,6 @@ package machine
 import (
 	"context"
 
-	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -17,8 +16,7 @@ type nameSavingSource struct {
 }
 
 func withNamesSavedForSSH(c *factory.Call, p *localstate.Plane, source machineSource) machineSource {
-	state, err := c.Factory.Dirs.State()
-	if setups := sshsetup.OfPlane(state, p.URL(), !cmdflags.GlobalsOf(c.Call).PlaneGiven); err == nil && setups != nil {
+	if setups := sshsetup.OfPlane(c.Factory.Dirs, p.URL()); setups != nil {
 		return nameSavingSource{source, setups}
 	}
 	return source

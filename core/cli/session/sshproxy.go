@@ -2,14 +2,18 @@ package session
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
@@ -37,7 +41,7 @@ through the machine's agent. It chooses the route as fleet shell does.`,
 		Positional:         []*string{&opts.host},
 		ReadsStdin:         true,
 		ExternalMayReplace: true,
-		Flags:              command.Flags{command.String(&opts.suffix, "suffix", "fleet", "remove a dot and `WORD` from the end of MACHINE")},
+		Flags:              command.Flags{command.String(&opts.suffix, "suffix", sshsetup.DefaultSuffix, "remove a dot and `WORD` from the end of MACHINE")},
 		Run:                factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runSSHProxy(ctx, c, via, opts) }),
 	}
 }
@@ -83,23 +87,90 @@ func (opts sshProxyOptions) connect(ctx context.Context, c *factory.Call, via re
 	if err := lookup.CheckNameOrID(word); err != nil {
 		return nil, err
 	}
+	if err := selectTiedPlane(c, setup); err != nil {
+		return nil, err
+	}
 
-	if !wire.IsMachineID(word) {
-		if twin := sshsetup.Twin(knownNames(ctx, c, setup, word), word); twin != "" {
-			machine, err := via.Find(ctx, c, word)
-			if err != nil {
-				return nil, err
-			}
-			return nil, fault.Usagef("ssh can confuse %s with the machine %s, because it ignores case when it shares a connection", word, twin).
-				WithHint("rename one of them, or use the ID: ssh %s.%s", machine.ID, opts.suffix)
+	machine, name, err := opts.findIgnoringCase(ctx, c, via, setup, word)
+	if err != nil {
+		return nil, err
+	}
+	if user != sshsetup.AnyAccount {
+		return via.OpenFoundExactly(ctx, c, machine, name, []string{user})
+	}
+
+	configured := setup.ConfiguredUser(c.Factory.SSHResolver(), opts.host)
+	if configured.User == "" {
+		return via.OpenFoundExactly(ctx, c, machine, name, nil)
+	}
+
+	agent, err := via.OpenFoundExactly(ctx, c, machine, name, []string{configured.User})
+	if errors.Is(err, reach.ErrOtherAccount) {
+		return nil, fault.Of(err).WithHint("change or remove the line User %s in %s", configured.User, configured.File)
+	}
+	return agent, err
+}
+
+func selectTiedPlane(c *factory.Call, setup sshsetup.Setup) error {
+	named := c.Factory.PlaneSelection().URL
+	if cmdflags.GlobalsOf(c.Call).PlaneGiven && named != setup.Read().Plane { // the user has copied the settings
+		c.Factory.SelectPlane(c.Factory.Dirs.CurrentURL(named))
+		return nil
+	}
+
+	url, err := setup.Plane(c.Factory.Dirs)
+	if url != "" {
+		c.Factory.SelectPlane(url)
+	}
+	return err
+}
+
+// findIgnoringCase returns the machine for a name that ssh has lowercased, and the word that selects it exactly.
+func (opts sshProxyOptions) findIgnoringCase(
+	ctx context.Context, c *factory.Call, via reach.Reach, setup sshsetup.Setup, word string,
+) (_ lookup.Machine, exact string, _ error) {
+	find := func(spellings []string) (lookup.Machine, string, error) {
+		if len(spellings) > 1 {
+			return lookup.Machine{}, "", opts.twinsError(ctx, c, via, spellings)
+		}
+		name := word
+		if len(spellings) == 1 {
+			name = spellings[0]
+		}
+		machine, err := via.Find(ctx, c, name)
+		return machine, name, err
+	}
+
+	p, err := c.Factory.Plane()
+	if err != nil || wire.IsMachineID(word) { // Find reports the error, or offers a login
+		return find(nil)
+	}
+
+	spellings := setup.Spellings(ctx, p, planeClientOf(c), word)
+	machine, name, err := find(spellings)
+
+	// The lookup can have fetched newer names from the team.
+	if p, planeErr := c.Factory.Plane(); planeErr == nil {
+		if signed := sshsetup.SignedSpellings(p, word); len(signed) > 0 && !slices.Equal(signed, spellings) {
+			return find(signed)
 		}
 	}
-
-	if user == sshsetup.AnyAccount {
-		return via.OpenExactly(ctx, c, word, nil)
-	}
-	return via.OpenExactly(ctx, c, word, []string{user})
+	return machine, name, err
 }
+
+func (opts sshProxyOptions) twinsError(ctx context.Context, c *factory.Call, via reach.Reach, names []string) error {
+	hint := "rename one of them, or use its ID"
+	for _, name := range names {
+		if machine, err := via.Find(ctx, c, name); err == nil {
+			hint += fmt.Sprintf("\nfor %s: ssh %s.%s", name, machine.ID, opts.suffix)
+		}
+	}
+	return fault.Usagef("ssh cannot tell %s apart, because it ignores case", strings.Join(names, " and ")).WithHint("%s", hint)
+}
+
+// leaveTerminalJob moves this process out of the job of the ssh that started it. With ControlPersist, other commands share
+// this proxy, and Ctrl-Z in the first one must not stop them. The call fails if the process leads a group already.
+func leaveTerminalJob() { syscall.Setsid() }
 
 func isDiscarded(w io.Writer) bool {
 	file, isFile := stdio.AsFile(w)
@@ -111,7 +182,3 @@ func isDiscarded(w io.Writer) bool {
 	null, _ := os.Stat(os.DevNull)
 	return os.SameFile(got, null)
 }
-
-// leaveTerminalJob moves this process out of the job of the ssh that started it. With ControlPersist, other commands share
-// this proxy, and Ctrl-Z in the first one must not stop them. The call fails if the process leads a group already.
-func leaveTerminalJob() { syscall.Setsid() }

@@ -2,6 +2,7 @@ package reach
 
 import (
 	"context"
+	"errors"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
@@ -35,6 +36,11 @@ func (via Reach) OpenExactly(ctx context.Context, c *factory.Call, word string, 
 	if err != nil {
 		return nil, err
 	}
+	return via.OpenFoundExactly(ctx, c, machine, word, users)
+}
+
+// OpenFoundExactly is like OpenExactly, for the machine that Find has returned for the word.
+func (via Reach) OpenFoundExactly(ctx context.Context, c *factory.Call, machine lookup.Machine, word string, users []string) (*Agent, error) {
 	if err := checkExactNameAndAccount(machine, word, users); err != nil {
 		return nil, err
 	}
@@ -56,6 +62,9 @@ func (via Reach) OpenExactly(ctx context.Context, c *factory.Call, word string, 
 	return agent, nil
 }
 
+// ErrOtherAccount is the cause of the error for a user that is not the machine's account.
+var ErrOtherAccount = errors.New("the machine runs as another account")
+
 // checkExactNameAndAccount checks that the word is the machine's full name or ID, and that each user is its account.
 func checkExactNameAndAccount(m lookup.Machine, word string, users []string) error {
 	if word != m.Name && word != m.ID { // no prefix matching: if web1 is gone, rsync --delete must not run on web10 instead
@@ -63,8 +72,9 @@ func checkExactNameAndAccount(m lookup.Machine, word string, users []string) err
 	}
 	for _, user := range users {
 		if m.Link != nil && user != m.Link.Account {
-			return fault.Usagef("%s runs as the account %q, not %q", m.DisplayName(), m.Link.Account, user).
-				WithHint("omit the user; fleet treats each account as a separate machine")
+			refusal := fault.Usagef("%s runs as the account %q, not %q", m.DisplayName(), m.Link.Account, user)
+			refusal.Err = ErrOtherAccount
+			return refusal.WithHint("omit the user; fleet treats each account as a separate machine")
 		}
 	}
 	return nil

@@ -53,6 +53,38 @@ func (d Dirs) KnowsOtherPlane(url string) bool {
 	})
 }
 
+// CurrentURL returns the URL at which the workstation now uses the plane that had this one: that of the plane's latest login, or
+// the URL that the user has moved it to since.
+func (d Dirs) CurrentURL(url string) string {
+	known := d.KnownPlanes()
+	if len(known) == 1 || !slices.Contains(known, url) {
+		return url
+	}
+	latest, err := d.OpenPlane(url)
+	if err != nil {
+		return url
+	}
+
+	urls, _ := latest.URLs() // without them, the plane has not moved
+	for _, other := range urls.Known {
+		if !slices.Contains(known, other) { // OpenPlane would create its directory
+			continue
+		}
+		if p, err := d.OpenPlane(other); err == nil && p.replaces(latest, d) {
+			latest = p
+		}
+	}
+	return latest.URL()
+}
+
+// replaces reports whether p is newer state of the same plane. A move copies the login.
+func (p *Plane) replaces(other *Plane, d Dirs) bool {
+	if p.record.SessionExpires != other.record.SessionExpires {
+		return p.record.SessionExpires > other.record.SessionExpires
+	}
+	return other.StateAtNewURL(d) != nil
+}
+
 // PlaneURLForHost returns the URL of the only known plane with this host name, or with this host and port. It returns any
 // other word unchanged.
 func (d Dirs) PlaneURLForHost(word string) string {

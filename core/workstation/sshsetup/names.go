@@ -15,81 +15,85 @@ import (
 )
 
 const (
-	// namesMark separates the settings from the names, which editors list.
-	namesMark = "\n# The machines that fleet last saw:\n"
 	// maxNamesAge is how long the names are used without asking the plane, which has refreshTimeout to answer.
 	maxNamesAge    = 5 * time.Minute
 	refreshTimeout = 2 * time.Second
 )
 
-// OfPlane returns the setups for a plane. isLastLogin says that the user did not choose the plane with a flag or variable.
-func OfPlane(state, plane string, isLastLogin bool) (found []Setup) {
-	files, _ := os.ReadDir(dirIn(state))
-	for _, file := range files {
-		suffix, isSettings := strings.CutSuffix(file.Name(), ".conf")
-		if s, err := Open(state, suffix); err == nil && isSettings {
-			settings, _ := s.read()
-			if strings.HasPrefix(settings, header(plane)) || (isLastLogin && strings.HasPrefix(settings, header(""))) {
-				found = append(found, s)
-			}
-		}
-	}
-	return found
-}
-
-func (s Setup) read() (settings string, names []string) {
-	text, _ := os.ReadFile(s.Path())
-	settings, hosts, _ := strings.Cut(string(text), namesMark)
-	for line := range strings.Lines(hosts) {
-		names = append(names, strings.TrimSuffix(strings.TrimPrefix(line, "Host "), "."+s.suffix+"\n"))
-	}
-	return settings, names
-}
+// ConnectFunc returns a client for the plane.
+type ConnectFunc func() (*planeclient.Client, error)
 
 // SaveNames replaces the names in the settings, if those exist. It skips invalid names.
 func (s Setup) SaveNames(names []string) error {
-	settings, _ := s.read()
+	settings := s.Text()
 	if settings == "" {
 		return nil
 	}
 
-	text := []byte(settings + namesMark)
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		if wire.CheckName(name) == nil {
-			text = append(text, "Host "+name+"."+s.suffix+"\n"...)
-		}
-	}
+	text := []byte(settings + s.renderNames(names))
 	return errors.Join(durable.WriteIfChanged(s.Path(), text, 0o600), os.Chtimes(s.Path(), time.Time{}, time.Now()))
 }
 
-// Names returns the names of all known machines, and saves them. It asks the plane if the saved names are old, or do not
-// settle the wanted one. Linked machines work without the plane, so a failure only leaves the names incomplete.
-func (s Setup) Names(ctx context.Context, p *localstate.Plane, connect func() (*planeclient.Client, error), wanted string) []string {
-	_, names := s.read()
-	st, err := os.Stat(s.Path())
-	isStale := err != nil || time.Since(st.ModTime()) > maxNamesAge || !slices.Contains(names, wanted) || Twin(names, wanted) != ""
-	if isStale {
-		if listed, err := fetchNames(ctx, connect); err == nil {
-			names = listed
-		}
+// RefreshNames asks the plane for the machines' names, and saves them with those that the workstation knows itself. Linked
+// machines work without the plane, so a failure only leaves the names incomplete.
+func (s Setup) RefreshNames(ctx context.Context, p *localstate.Plane, connect ConnectFunc) []string {
+	names, err := fetchNames(ctx, connect)
+	if err != nil {
+		names = s.Read().names
 	}
 
+	names = slices.Concat(names, linkedNames(p), signedNames(p))
+	s.SaveNames(names)
+	return names
+}
+
+// Spellings returns the machine names that equal a word if case is ignored, as it is by ssh. The team's signed names come first:
+// if one of them fits, the plane can add no other (R56).
+func (s Setup) Spellings(ctx context.Context, p *localstate.Plane, connect ConnectFunc, word string) []string {
+	if signed := SignedSpellings(p, word); len(signed) > 0 {
+		return signed
+	}
+
+	saved := spellingsIn(slices.Concat(s.Read().names, linkedNames(p)), word)
+	if len(saved) == 1 && s.areNamesRecent() {
+		return saved
+	}
+	return spellingsIn(s.RefreshNames(ctx, p, connect), word)
+}
+
+// SignedSpellings is like Spellings, but looks only at the workstation's copy of the team's names.
+func SignedSpellings(p *localstate.Plane, word string) []string {
+	return spellingsIn(signedNames(p), word)
+}
+
+func spellingsIn(names []string, word string) []string {
+	fitting := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.EqualFold(name, word) })
+	slices.Sort(fitting)
+	return slices.Compact(fitting)
+}
+
+func (s Setup) areNamesRecent() bool {
+	st, err := os.Stat(s.Path())
+	return err == nil && time.Since(st.ModTime()) <= maxNamesAge
+}
+
+func linkedNames(p *localstate.Plane) (names []string) {
 	links, _ := p.Links().All()
 	for _, l := range links {
 		names = append(names, l.MachineName)
 	}
+	return names
+}
+
+func signedNames(p *localstate.Plane) (names []string) {
 	entries, _ := p.TeamEntries().All()
 	for _, e := range entries {
 		names = append(names, e.Name)
 	}
-
-	if isStale {
-		s.SaveNames(names)
-	}
 	return names
 }
 
-func fetchNames(ctx context.Context, connect func() (*planeclient.Client, error)) (names []string, err error) {
+func fetchNames(ctx context.Context, connect ConnectFunc) (names []string, err error) {
 	client, err := connect()
 	if err != nil {
 		return nil, err
@@ -102,14 +106,4 @@ func fetchNames(ctx context.Context, connect func() (*planeclient.Client, error)
 		names = append(names, m.Name)
 	}
 	return names, err
-}
-
-// Twin returns a name that differs from the wanted one only in case, or "". ssh gives both the same ControlMaster.
-func Twin(names []string, wanted string) string {
-	for _, name := range names {
-		if name != wanted && strings.EqualFold(name, wanted) {
-			return name
-		}
-	}
-	return ""
 }
