@@ -29,7 +29,7 @@ type plainSSH struct {
 
 func TestPlainSSHReachesEveryMachine(t *testing.T) { // R34, R50
 	t.Parallel()
-	needs(t, "sshfs", "ansible-playbook")
+	needs(t, "sshfs", "ansible-playbook", "socat")
 	w := newWorld(t)
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
@@ -54,6 +54,10 @@ func TestPlainSSHReachesEveryMachine(t *testing.T) { // R34, R50
 		{"a lost connection", plainSSH.survivesLostConnection},
 		{"background processes", plainSSH.waitForBackgroundEnds},
 		{"a hang-up over a private relay", plainSSH.hangUpArrives},
+		{"a user in the configuration", plainSSH.checksConfiguredUser},
+		{"a library that begins with its key", plainSSH.acceptsKeyAtOnce},
+		{"printing the settings", plainSSH.printingChangesNothing},
+		{"a lost listener", plainSSH.lostListenerReturnsOrEndsSSH},
 		{"names that differ in case", plainSSH.refusesTwins},
 	} {
 		t.Run(scene.name, func(t *testing.T) { scene.play(plainSSH{w.as(t), h}) })
@@ -168,7 +172,84 @@ for i in 1 2 3 4 5; do $ssh desk.fleet yes | head -n 1; fleet rsh desk yes | hea
 	s.nothing(s.h, "erin", "pgrep -u erin -x yes")
 }
 
+func (s plainSSH) checksConfiguredUser() {
+	s.says(`cp config saved; trap 'mv saved config' EXIT
+printf 'Host desk.fleet\n  User root\nHost web.example.fleet\n  User dana\n' >>config
+$ssh web.example.fleet id -un; ! $ssh desk.fleet touch ran`, "dana\n", `runs as the account "erin"`, "User root in "+s.dir+"/config")
+	s.nothing(s.h, "root", "ls /home/*/ran 2>/dev/null")
+}
+
+// acceptsKeyAtOnce uses paramiko, which skips the method "none", and expands neither %n nor Include. Unlike ssh, it can send a signal.
+func (s plainSSH) acceptsKeyAtOnce() {
+	s.saveScript("login.py", `import paramiko, sys
+proxy = paramiko.SSHConfig.from_path("home/.local/state/fleet/ssh/fleet.conf").lookup("desk.fleet")["proxycommand"]
+client = paramiko.SSHClient()
+client.set_missing_host_key_policy(paramiko.AutoAddPolicy())
+client.connect("desk.fleet", username="erin", pkey=paramiko.ECDSAKey.generate(), sock=paramiko.ProxyCommand(proxy), auth_timeout=200, banner_timeout=200)
+_, out, _ = client.exec_command("trap 'echo terminated; exit' TERM; id -un; read line")
+print(out.readline(), end="")
+signal = paramiko.Message()
+signal.add_byte(paramiko.common.cMSG_CHANNEL_REQUEST).add_int(out.channel.remote_chanid).add_string("signal").add_boolean(False).add_string("TERM")
+out.channel.transport._send_user_message(signal)
+print(out.readline())
+`)
+	s.says("/usr/bin/python3 login.py", "erin\nterminated\n")
+}
+
+func (s plainSSH) printingChangesNothing() {
+	s.says(`files=home/.local/state/fleet/ssh; fleet ssh-setup --suffix own --renew-with `+s.lab.KeyPath()+` >first; cat $files/own.* >before
+fleet ssh-setup --suffix own | cmp - first; cat $files/own.* | cmp - before; cat before`, "--plane https://", "FLEET_SIGN_KEY=")
+}
+
+// lostListenerReturnsOrEndsSSH lets another program take the ports of three tunnels while the agent is stopped.
+func (s plainSSH) lostListenerReturnsOrEndsSSH() {
+	const brief, lasting, besideShell = "7101", "7102", "7103"
+	tunnel := func(port, flags string) *process {
+		p := s.begin("exec ssh -F config -R 127.0.0.1:" + port + ":127.0.0.1:1 web.example.fleet " + flags)
+		s.awaitListener(port, "agentd")
+		return p
+	}
+	returning, ending := tunnel(brief, "-N"), tunnel(lasting, "-N")
+	shell := tunnel(besideShell, "-tt 'touch shell; read line; echo $line >shell'")
+	s.nothing(s.h, "dana", "test -e shell || echo not yet")
+
+	s.must("fleet", "stop", "web.example")
+	for _, port := range []string{brief, lasting, besideShell} {
+		s.sh(s.h, "root", "systemd-run -q --unit other"+port+" socat TCP-LISTEN:"+port+",bind=127.0.0.1,reuseaddr,fork /dev/null")
+		s.awaitListener(port, "socat")
+	}
+	s.must("fleet", "start", "web.example")
+
+	s.poll("the notice", func() error {
+		if said := returning.stderr.String(); !strings.Contains(said, "lost a reverse forward") {
+			return fmt.Errorf("got %q", said)
+		}
+		return nil
+	})
+	s.sh(s.h, "root", "systemctl stop other"+brief)
+	s.awaitListener(brief, "agentd")
+
+	if _, exit := ending.finish(); exit != 255 || !strings.Contains(ending.stderr.String(), "address already in use") {
+		s.t.Errorf("a tunnel whose port stays taken: got exit %d and %q", exit, ending.stderr)
+	}
+	s.sh(s.h, "root", "systemctl stop other"+besideShell)
+	s.awaitListener(besideShell, "agentd")
+	shell.send(strings.NewReader("alive\n"))
+	if _, exit := shell.finish(); exit != 0 || s.sh(s.h, "dana", "cat shell") != "alive\n" {
+		s.t.Errorf("a shell beside a lost listener: got exit %d", exit)
+	}
+}
+
+func (s plainSSH) awaitListener(port, program string) {
+	s.t.Helper()
+	s.nothing(s.h, "root", "ss -Hltnp sport = "+port+" | grep -q "+program+" || echo no listener of "+program)
+}
+
 func (s plainSSH) refusesTwins() {
-	s.says(`fleet admit Desk --out . >/dev/null; fleet ls; cat home/.local/state/fleet/ssh/fleet.conf`, "\nHost Desk.fleet\n", "\nHost web.example.fleet\n")
-	s.says(`! $ssh desk.fleet true 2>said; cat said; $ssh $(sed -n 's/.*use the ID: ssh //p' said) id -un`, "can confuse desk", "\nerin\n")
+	s.must("fleet", "rename", "web.example", "Web.Example")
+	s.says(`$ssh web.example.fleet id -un; $ssh WEB.example.fleet id -un`, "dana\ndana\n")
+
+	s.says(`fleet admit other --out . >/dev/null; fleet rename other Desk; fleet ls; cat home/.local/state/fleet/ssh/fleet.conf`,
+		"\nHost Desk.fleet\n", "\nHost Web.Example.fleet\n")
+	s.says(`! $ssh desk.fleet true 2>said; cat said; $ssh $(sed -n 's/.*for desk: ssh //p' said) id -un`, "cannot tell Desk and desk apart", "\nerin\n")
 }

@@ -13,6 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// EnableIPv6Loopback gives the host the address ::1. Its other interfaces stay without IPv6.
+func (h *Host) EnableIPv6Loopback() error {
+	return h.inNetwork(func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/lo/disable_ipv6", []byte("0"), 0) })
+}
+
 // ListenLoopback listens on a free port of the host's loopback interface, so that a test can play a server on the host.
 func (h *Host) ListenLoopback() (l net.Listener, _ error) {
 	err := h.inNetwork(func() (err error) {
