@@ -84,10 +84,10 @@ func (s *server) fileSystemReply(st *unix.Statfs_t, err error) []byte {
 		return s.request.status(err)
 	}
 
-	const readOnly, maxName = 1, 255
+	const unknownID = 0
+	fragmentSize, flags, maxName := systemFields(st)
 	body, _ := binary.Append(nil, binary.BigEndian, []uint64{
-		uint64(st.Bsize), uint64(st.Bsize), st.Blocks, st.Bfree, st.Bavail, st.Files, st.Ffree, st.Ffree,
-		0, uint64(st.Flags) & readOnly, maxName,
+		uint64(st.Bsize), fragmentSize, st.Blocks, st.Bfree, st.Bavail, st.Files, st.Ffree, st.Ffree, unknownID, flags, maxName,
 	})
 	return s.request.reply(typeExtendedReply, body)
 }

@@ -255,7 +255,10 @@ var rawScenes = map[string]func(c *rawClient){
 		_, limits := c.send(typeExtended, text("limits@openssh.com"))
 		_, byPath := c.send(typeExtended, text("statvfs@openssh.com", "."))
 		_, byHandle := c.send(typeExtended, text("fstatvfs@openssh.com", string(c.open("small", openRead))))
-		fmt.Fprintln(&c.replies, limits[:24], byPath[:24], byHandle[:24]) // the sizes; the rest changes, or depends on the process
+		fmt.Fprintln(&c.replies, limits[:24]) // without the handle limit, which is a named difference
+		for _, fields := range [][]byte{byPath, byHandle} {
+			fmt.Fprintln(&c.replies, fields[:24], fields[72:]) // the free space changes, and the ID is a named difference
+		}
 		c.extended("statvfs@openssh.com", text("missing"))
 		c.extended("fstatvfs@openssh.com", text("none"))
 	},
@@ -299,7 +302,7 @@ func TestRawPacketsBehaveAsWithOpenSSH(t *testing.T) {
 	}
 }
 
-// This is a named difference: OpenSSH does not answer an unknown type, and its client then waits for ever.
+// This is a named difference: OpenSSH does not answer an unknown type, and its client then waits forever.
 func TestUnknownRequestIsAnswered(t *testing.T) {
 	for _, request := range [][]byte{frameOf(77, text("x")), frameOf(typeVersion, nil), frameOf(typeExtended, text("unknown@example.org"))} {
 		var out bytes.Buffer
