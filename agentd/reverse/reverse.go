@@ -46,20 +46,20 @@ type Set struct {
 
 // Listener is one port or socket.
 type Listener struct {
-	sockets      []net.Listener // two with Place.BothLoopbacks, if both are available
+	sockets      []net.Listener // two with Endpoint.BothLoopbacks, if both are available
 	pendingConns chan net.Conn
 }
 
-// Place says where to listen.
-type Place struct {
+// Endpoint says where to listen.
+type Endpoint struct {
 	// Address is either a loopback host:port or the absolute path of a UNIX socket.
 	Address string
-	// BothLoopbacks uses the port of Address on 127.0.0.1 and on ::1. As with sshd, one of them is enough.
+	// BothLoopbacks also uses the port on the loopback address of the other IP version, if that is available.
 	BothLoopbacks bool
 }
 
 // Open starts a listener. The caller must call leave() when the client disconnects. All errors are of type *wire.Refusal.
-func (s *Set) Open(id string, at Place) (_ *Listener, leave func(), err error) {
+func (s *Set) Open(id string, at Endpoint) (_ *Listener, leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -94,34 +94,25 @@ func (l *Listener) close() {
 	}
 }
 
-func (p Place) listen() ([]net.Listener, error) {
-	if p.BothLoopbacks {
-		at, err := agentpath.ParseLoopback(p.Address)
-		if err != nil {
-			return nil, err
-		}
-		return listenOnLoopbacks(int(at.Port()))
-	}
-
-	l, err := listen(p.Address)
-	return []net.Listener{l}, err
-}
-
-// listenOnLoopbacks returns the error of IPv4 if neither address is available, because many machines have no IPv6.
-func listenOnLoopbacks(port int) (sockets []net.Listener, _ error) {
-	four, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
-	if err == nil {
-		sockets = append(sockets, four)
-		port = four.Addr().(*net.TCPAddr).Port
-	}
-	if six, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv6loopback, Port: port}); err == nil {
-		sockets = append(sockets, six)
-	}
-
-	if len(sockets) == 0 {
+func (e Endpoint) listen() ([]net.Listener, error) {
+	first, err := listen(e.Address)
+	if err != nil {
 		return nil, err
 	}
-	return sockets, nil
+	at, isTCP := first.Addr().(*net.TCPAddr)
+	if !isTCP || !e.BothLoopbacks {
+		return []net.Listener{first}, nil
+	}
+
+	other := &net.TCPAddr{IP: net.IPv6loopback, Port: at.Port}
+	if at.IP.To4() == nil {
+		other.IP = net.IPv4(127, 0, 0, 1)
+	}
+	second, err := net.ListenTCP("tcp", other)
+	if err != nil { // many machines have no IPv6
+		return []net.Listener{first}, nil
+	}
+	return []net.Listener{first, second}, nil
 }
 
 func listen(address string) (net.Listener, error) {

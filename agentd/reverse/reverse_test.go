@@ -14,7 +14,7 @@ import (
 
 func TestListensOnlyOnLoopback(t *testing.T) {
 	for _, address := range []string{"", ":0", "0.0.0.0:0", "[::]:0", "localhost:0", "@abstract", "relative.sock"} {
-		if l, leave, err := new(Set).Open("id", Place{Address: address}); err == nil {
+		if l, leave, err := new(Set).Open("id", Endpoint{Address: address}); err == nil {
 			t.Errorf("%q listens on %s", address, l.Address())
 			leave()
 		}
@@ -31,7 +31,7 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 	var s Set
 	refused := func(path, why string) {
 		t.Helper()
-		if _, _, err := s.Open("other", Place{Address: path}); err == nil || !strings.Contains(err.Error(), why) {
+		if _, _, err := s.Open("other", Endpoint{Address: path}); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: want %q, got %v", path, why, err)
 		}
 	}
@@ -51,7 +51,7 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 	dead.Close()
 	var leave [2]func()
 	for i := range leave {
-		if _, leave[i], err = s.Open("id", Place{Address: dir + "/s"}); err != nil {
+		if _, leave[i], err = s.Open("id", Endpoint{Address: dir + "/s"}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 func TestConnectionGoesOnlyToItsOwnForward(t *testing.T) {
 	var set Set
-	l, leave, err := set.Open("own", Place{Address: "127.0.0.1:0"})
+	l, leave, err := set.Open("own", Endpoint{Address: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}

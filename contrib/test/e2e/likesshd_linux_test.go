@@ -58,7 +58,7 @@ func TestPlainSSHBehavesAsSSHD(t *testing.T) { // R34, R60
 		Accounts:   []lab.Account{{Name: "viasshd"}, {Name: "vialink"}, {Name: "viarelay"}},
 		SSHDConfig: "AcceptEnv LANG LC_* OWN_*\nX11Forwarding yes\nPrintLastLog no\n",
 	})
-	w.sh(h, "root", "rm -rf /etc/motd /run/motd.dynamic /etc/update-motd.d")
+	w.sh(h, "root", "rm -rf /etc/motd /run/motd.dynamic /etc/update-motd.d; echo ::1 localhost >>/etc/hosts")
 	w.check(h.EnableIPv6Loopback())
 	w.install(h, "vialink", "vialink")
 	w.install(h, "viarelay", "viarelay")

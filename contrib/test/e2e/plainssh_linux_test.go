@@ -203,18 +203,19 @@ fleet ssh-setup --suffix own | cmp - first; cat $files/own.* | cmp - before; cat
 
 // lostListenerReturnsOrEndsSSH lets another program take the ports of three tunnels while the agent is stopped.
 func (s plainSSH) lostListenerReturnsOrEndsSSH() {
-	const brief, lasting, besideShell = "7101", "7102", "7103"
+	const brief, lasting, besideCommand = "7101", "7102", "7103"
+	s.check(s.h.EnableIPv6Loopback()) // ::1 alone must not pass for the listener
 	tunnel := func(port, flags string) *process {
-		p := s.begin("exec ssh -F config -R 127.0.0.1:" + port + ":127.0.0.1:1 web.example.fleet " + flags)
+		p := s.begin("exec ssh -F config -R " + port + ":127.0.0.1:1 web.example.fleet " + flags)
 		s.awaitListener(port, "agentd")
 		return p
 	}
 	returning, ending := tunnel(brief, "-N"), tunnel(lasting, "-N")
-	shell := tunnel(besideShell, "-tt 'touch shell; read line; echo $line >shell'")
+	shell := tunnel(besideCommand, "'touch shell; read line; echo $line >shell'")
 	s.nothing(s.h, "dana", "test -e shell || echo not yet")
 
 	s.must("fleet", "stop", "web.example")
-	for _, port := range []string{brief, lasting, besideShell} {
+	for _, port := range []string{brief, lasting, besideCommand} {
 		s.sh(s.h, "root", "systemd-run -q --unit other"+port+" socat TCP-LISTEN:"+port+",bind=127.0.0.1,reuseaddr,fork /dev/null")
 		s.awaitListener(port, "socat")
 	}
@@ -232,17 +233,17 @@ func (s plainSSH) lostListenerReturnsOrEndsSSH() {
 	if _, exit := ending.finish(); exit != 255 || !strings.Contains(ending.stderr.String(), "address already in use") {
 		s.t.Errorf("a tunnel whose port stays taken: got exit %d and %q", exit, ending.stderr)
 	}
-	s.sh(s.h, "root", "systemctl stop other"+besideShell)
-	s.awaitListener(besideShell, "agentd")
+	s.sh(s.h, "root", "systemctl stop other"+besideCommand)
+	s.awaitListener(besideCommand, "agentd")
 	shell.send(strings.NewReader("alive\n"))
 	if _, exit := shell.finish(); exit != 0 || s.sh(s.h, "dana", "cat shell") != "alive\n" {
-		s.t.Errorf("a shell beside a lost listener: got exit %d", exit)
+		s.t.Errorf("a command beside a lost listener: got exit %d", exit)
 	}
 }
 
 func (s plainSSH) awaitListener(port, program string) {
 	s.t.Helper()
-	s.nothing(s.h, "root", "ss -Hltnp sport = "+port+" | grep -q "+program+" || echo no listener of "+program)
+	s.nothing(s.h, "root", "ss -4Hltnp sport = "+port+" | grep -q "+program+" || echo no listener of "+program)
 }
 
 func (s plainSSH) refusesTwins() {

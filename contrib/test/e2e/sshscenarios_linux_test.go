@@ -10,6 +10,7 @@ import (
 
 // sshScenarios has a row for each request that ssh can send (RFC 4254, and section 2 of OpenSSH's PROTOCOL). ssh sends
 // no-more-sessions in most of them. It cannot send "signal", so a test with a library covers that.
+// It sends hostkeys-prove only to a server that has announced further keys, which fleet never does.
 var sshScenarios = slices.Concat(sshCommands, sshClosedOutputs, sshTerminals, sshForwards, sshConnections, sshExceptions)
 
 var sshCommands = []sshScenario{
@@ -60,7 +61,7 @@ var sshClosedOutputs = []sshScenario{
 	{
 		name: "eow while the window is full", want: "1\nssh: 3",
 		script: `{ $ssh $M 'seq 100000000; exit 3' & echo $! >pid; wait $!; echo ssh: $? >code; } | { head -n 1
-			await 'before=$traffic; traffic=$(cat /proc/$(cat pid)/io); [ "$before" = "$traffic" ]'; }
+			await 'before=$received; received=$(sed -n "s/^rchar: //p" /proc/$(cat pid)/io); [ $received -gt 2000000 ] && [ $received = "$before" ]'; }
 			cat code`,
 	},
 }

@@ -33,9 +33,16 @@ func (c *Client) Listen(ctx context.Context, address string) (*RemoteListener, e
 	return c.listen(ctx, address, false)
 }
 
-// ListenOnLocalhost is like Listen, for a port on both 127.0.0.1 and ::1. It succeeds if either is available.
+// ListenOnLocalhost is like Listen, for a port on both 127.0.0.1 and ::1. As with sshd, either is enough. After a lost
+// connection, Serve needs the one in Address again, because the machine's programs rely on it.
 func (c *Client) ListenOnLocalhost(ctx context.Context, port uint16) (*RemoteListener, error) {
-	return c.listen(ctx, fmt.Sprintf("127.0.0.1:%d", port), true)
+	l, err := c.listen(ctx, fmt.Sprintf("127.0.0.1:%d", port), true)
+	if fault.CodeOf(err) == wire.CodeConflict {
+		if six, err := c.listen(ctx, fmt.Sprintf("[::1]:%d", port), true); err == nil {
+			return six, nil
+		}
+	}
+	return l, err
 }
 
 func (c *Client) listen(ctx context.Context, address string, bothLoopbacks bool) (l *RemoteListener, err error) {

@@ -58,7 +58,7 @@ type proxy struct {
 	slots chan struct{}           // one for each open channel
 	work  sync.WaitGroup
 
-	openTerminals atomic.Int32 // running sessions with a terminal
+	runningSessions atomic.Int32
 }
 
 // Serve answers ssh until it leaves, or the context ends. The process must then exit, which ends the library's goroutines.

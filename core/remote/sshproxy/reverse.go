@@ -36,7 +36,7 @@ type reverseForwards struct {
 // reverseForward is one listener on the machine.
 type reverseForward struct {
 	listener    *agentclient.RemoteListener
-	reply       []byte // to the request that has opened it
+	reply       []byte // to the request that opened it
 	address     []byte // as ssh names it when it cancels the forward, and when it reads a channel's payload
 	channelType string
 	origin      []byte // the rest of a channel's payload
@@ -123,24 +123,24 @@ func (p *proxy) listenOnSocket(ctx context.Context, payload []byte) (reverseForw
 }
 
 // keepListening serves a listener until the context ends. Another program can take its port while the agent restarts. If the
-// port stays taken, the connection ends, so that a supervisor restarts ssh. That would cost a user at a terminal the shell, so
-// fleet then keeps trying.
+// port stays taken, the connection ends, so that a supervisor restarts ssh. That would hang up any session, so while one
+// runs, fleet keeps trying.
 func (p *proxy) keepListening(ctx context.Context, l *agentclient.RemoteListener, arrived func()) {
 	var lostAt time.Time
+	onInterruption := func(string) { lostAt = time.Time{} } // the listener has worked until now
 	for {
-		began := time.Now()
-		err := l.Serve(ctx, func(string) {}, arrived)
+		err := l.Serve(ctx, onInterruption, arrived)
 		if ctx.Err() != nil {
 			return
 		}
 
-		if lostAt.IsZero() || time.Since(began) > relistenTimeout {
+		if lostAt.IsZero() {
 			lostAt = time.Now()
 			p.agent.PrintConnectionNotice("lost a reverse forward: " + fault.Of(err).Msg)
 		}
 
-		isHopeless := time.Since(lostAt) > relistenTimeout && p.openTerminals.Load() == 0
-		if isHopeless || agentclient.IsFinal(err) {
+		givesUp := time.Since(lostAt) > relistenTimeout && p.runningSessions.Load() == 0
+		if givesUp || agentclient.IsFinal(err) {
 			p.end(err)
 			return
 		}

@@ -109,7 +109,7 @@ func (s *session) handle(r *ssh.Request) bool {
 		s.request.PTY = terminal.pty()
 	case r.Type == "env" && parse(&variable) && acceptsVariable(variable.Name):
 		s.request.Env[variable.Name] = variable.Value
-	case r.Type == "auth-agent-req@openssh.com":
+	case r.Type == "auth-agent-req@openssh.com", r.Type == "agent-req":
 		s.wantsAgent = true
 	case r.Type == "shell":
 		s.request.LoginShell, s.isStarted = true, true
@@ -138,6 +138,9 @@ func (s *session) note(text string) {
 
 // runSession runs the command, and reports its end as sshd does. fleet's own failure is the exit code 255.
 func (p *proxy) runSession(ctx context.Context, s *session) error {
+	p.runningSessions.Add(1)
+	defer p.runningSessions.Add(-1)
+
 	exit, err := p.followSession(ctx, s)
 	switch {
 	case attach.IsOutputClosed(err):
@@ -192,9 +195,6 @@ func (p *proxy) followSession(ctx context.Context, s *session) (*frame.ExitStatu
 	local := agentclient.Attachment{QuotedMachineName: p.agent.QuotedMachineName, Stdin: s.channel, Stdout: s.stdout, Stderr: s.stderr,
 		Signals: s.signals, Resizes: s.resizes, FailOnOutputGap: true, PassesOnBrokenPipe: true, ConnOutlivesCommand: true}
 	if pty := s.request.PTY; pty != nil {
-		p.openTerminals.Add(1)
-		defer p.openTerminals.Add(-1)
-
 		local.InitialSize = agentclient.TerminalSize{Rows: pty.Rows, Cols: pty.Cols, Width: pty.Width, Height: pty.Height}
 		local.Stdin = io.MultiReader(s.channel, endless{ctx}) // the agent would type Ctrl-D at the end of the input, and sshd does not
 		local.OnNotice = func(text string) { s.note("\n" + p.Describe(errors.New(text))) }

@@ -15,8 +15,8 @@ type UserSetting struct{ User, File string }
 type UserSearch struct {
 	// PatternEnding tells a block that is meant for the host from one that fits it by chance, such as Host *.
 	PatternEnding string
-	// FurtherFiles are read before the user's default configuration.
-	FurtherFiles []string
+	// ExtraFiles are read before the user's default configuration.
+	ExtraFiles []string
 	// Ignored is a user that does not count.
 	Ignored string
 }
@@ -28,7 +28,7 @@ type UserSearch struct {
 func (r Resolver) FindUserFor(host string, wanted UserSearch) UserSetting {
 	_, accountHome := currentAccount()
 	search := userSearch{UserSearch: wanted, host: strings.ToLower(host), home: r.Getenv("HOME"), seen: map[string]bool{}}
-	for _, file := range append(slices.Clone(wanted.FurtherFiles), filepath.Join(accountHome, ".ssh", "config")) {
+	for _, file := range append(slices.Clone(wanted.ExtraFiles), filepath.Join(accountHome, ".ssh", "config")) {
 		if found := search.inFile(file, false); found.User != "" {
 			return found
 		}

@@ -15,7 +15,7 @@ func findUserIn(t *testing.T, config string) string {
 	os.WriteFile(file, []byte(config), 0o600)
 
 	r := Resolver{Getenv: func(string) string { return home }}
-	return r.FindUserFor("web.test-suffix", UserSearch{PatternEnding: ".test-suffix", FurtherFiles: []string{file}, Ignored: "own"}).User
+	return r.FindUserFor("web.test-suffix", UserSearch{PatternEnding: ".test-suffix", ExtraFiles: []string{file}, Ignored: "own"}).User
 }
 
 var userRows = []struct{ name, config, want string }{

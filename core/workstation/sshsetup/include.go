@@ -118,5 +118,5 @@ func (s Setup) ConfiguredUser(resolver sshconfig.Resolver, host string) sshconfi
 	if !strings.HasSuffix(host, ending) { // a bare ID
 		ending = host
 	}
-	return resolver.FindUserFor(host, sshconfig.UserSearch{PatternEnding: ending, FurtherFiles: s.Read().IncludedBy, Ignored: AnyAccount})
+	return resolver.FindUserFor(host, sshconfig.UserSearch{PatternEnding: ending, ExtraFiles: s.Read().IncludedBy, Ignored: AnyAccount})
 }

@@ -29,7 +29,7 @@ var (
 	includerLine = regexp.MustCompile(`(?m)^# Included by (.+)$`)
 )
 
-// Settings is what a suffix's file says.
+// Settings holds the contents of a suffix's file.
 type Settings struct {
 	// Plane is the plane's URL. It is empty if the workstation knew none yet, or if 0.1.0-3948 wrote the file.
 	Plane string
