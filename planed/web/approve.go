@@ -167,8 +167,8 @@ func (p *Pages) askForAnotherName(w http.ResponseWriter, r *http.Request, v sign
 	p.showApprovalReview(w, r, v, fmt.Errorf("%w; choose another name, or first rename or delete that machine", taken))
 }
 
-// requireFreeHostName reports whether a machine that is approved without a name could adopt that of its host. Otherwise it
-// responds. The store has the last word, at the machine's first check-in.
+// requireFreeHostName reports whether a machine that is approved without a name can take its host name. Otherwise it
+// responds. The store checks again at the machine's first check-in.
 func (p *Pages) requireFreeHostName(w http.ResponseWriter, r *http.Request, v signedInUser, dec store.EnrollmentDecision) bool {
 	var holders []machine.Row
 	req, err := p.Store.LookUpCode(r.Context(), dec.CodeDigest, dec.By, dec.At)

@@ -155,6 +155,9 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 			wire.CodeRequest{Code: code.LookupPart, MachineName: n.name, Labels: n.labels, SealedSignerKey: shared.sealedLoginKey})
 		return did.Machine, err
 	})
+	if did.Machine == "" && fault.CodeOf(err) == wire.CodeNameTaken { // a later hint would give the key to the name's holder
+		p.Admissions().RemovePendingApproval(code.LookupPart)
+	}
 	if err == nil {
 		err = p.TeamChangeQueue().QueueInitialLabels(did.Machine, n.labels)
 		if err == nil && n.name != "" && checkNewMachineID(p, did.Machine) == nil {

@@ -62,6 +62,10 @@ func checkNameAndLabels(name string, labels map[string]string) error {
 // queueConfirmedName queues an installed machine's name for the team as confirmed, if the user chose it or accepted it with
 // --with-each.
 func queueConfirmedName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
+	if m.Name == "" {
+		return nil
+	}
+
 	entry, err := p.TeamEntries().Get(m.ID)
 	accepted := withEach && o.MachineName == "" && (entry.Name == "" || entry.Name == m.Name)
 	if err != nil || (o.MachineName != m.Name && !accepted) {
