@@ -250,6 +250,10 @@ func (s plainSSH) refusesTwins() {
 	s.must("fleet", "rename", "web.example", "Web.Example")
 	s.says(`$ssh web.example.fleet id -un; $ssh WEB.example.fleet id -un`, "dana\ndana\n")
 
+	// After a rename on another workstation, the link has the former spelling.
+	s.says(`links=$(echo home/.local/state/fleet/planes/*/links.json); cp -p $links saved
+fleet rename Web.Example WEB.example; mv saved $links; fleet ls; $ssh web.example.fleet id -un; fleet rename WEB.example Web.Example`, "\ndana\n")
+
 	s.says(`fleet admit other --out . >/dev/null; fleet rename other Desk; fleet ls; cat home/.local/state/fleet/ssh/fleet.conf`,
 		"\nHost Desk.fleet\n", "\nHost Web.Example.fleet\n")
 	s.says(`! $ssh desk.fleet true 2>said; cat said; $ssh $(sed -n 's/.*for desk: ssh //p' said) id -un`, "cannot tell Desk and desk apart", "\nerin\n")

@@ -91,20 +91,20 @@ func (opts sshProxyOptions) connect(ctx context.Context, c *factory.Call, via re
 		return nil, err
 	}
 
-	machine, name, err := opts.findIgnoringCase(ctx, c, via, setup, word)
+	found, err := opts.findIgnoringCase(ctx, c, via, setup, word)
 	if err != nil {
 		return nil, err
 	}
 	if user != sshsetup.AnyAccount {
-		return via.OpenFoundExactly(ctx, c, machine, name, []string{user})
+		return via.OpenFoundExactly(ctx, c, found.Machine, found.word, []string{user})
 	}
 
 	configured := setup.ConfiguredUser(c.Factory.SSHResolver(), opts.host)
 	if configured.User == "" {
-		return via.OpenFoundExactly(ctx, c, machine, name, nil)
+		return via.OpenFoundExactly(ctx, c, found.Machine, found.word, nil)
 	}
 
-	agent, err := via.OpenFoundExactly(ctx, c, machine, name, []string{configured.User})
+	agent, err := via.OpenFoundExactly(ctx, c, found.Machine, found.word, []string{configured.User})
 	if errors.Is(err, reach.ErrOtherAccount) {
 		return nil, fault.Of(err).WithHint("change or remove the line User %s in %s", configured.User, configured.File)
 	}
@@ -125,47 +125,55 @@ func selectTiedPlane(c *factory.Call, setup sshsetup.Setup) error {
 	return err
 }
 
-// findIgnoringCase returns the machine for a name that ssh has lowercased, and the word that selects it exactly.
-func (opts sshProxyOptions) findIgnoringCase(
-	ctx context.Context, c *factory.Call, via reach.Reach, setup sshsetup.Setup, word string,
-) (_ lookup.Machine, exact string, _ error) {
-	find := func(spellings []string) (lookup.Machine, string, error) {
-		if len(spellings) > 1 {
-			return lookup.Machine{}, "", opts.twinsError(ctx, c, via, spellings)
-		}
-		name := word
-		if len(spellings) == 1 {
-			name = spellings[0]
-		}
-		machine, err := via.Find(ctx, c, name)
-		return machine, name, err
-	}
+// namedMachine is a machine, and the word that selects it exactly.
+type namedMachine struct {
+	lookup.Machine
+	word string
+}
 
+// findIgnoringCase returns the machine for a name that ssh has lowercased.
+func (opts sshProxyOptions) findIgnoringCase(ctx context.Context, c *factory.Call, via reach.Reach, setup sshsetup.Setup, word string) (namedMachine, error) {
 	p, err := c.Factory.Plane()
 	if err != nil || wire.IsMachineID(word) { // Find reports the error, or offers a login
-		return find(nil)
+		return opts.findOnly(ctx, c, via, []string{word})
 	}
 
 	spellings := setup.Spellings(ctx, p, planeClientOf(c), word)
-	machine, name, err := find(spellings)
+	if len(spellings) == 0 {
+		spellings = []string{word}
+	}
+	found, err := opts.findOnly(ctx, c, via, spellings)
 
 	// The lookup can have fetched newer names from the team.
 	if p, planeErr := c.Factory.Plane(); planeErr == nil {
 		if signed := sshsetup.SignedSpellings(p, word); len(signed) > 0 && !slices.Equal(signed, spellings) {
-			return find(signed)
+			return opts.findOnly(ctx, c, via, signed)
 		}
 	}
-	return machine, name, err
+	return found, err
 }
 
-func (opts sshProxyOptions) twinsError(ctx context.Context, c *factory.Call, via reach.Reach, names []string) error {
-	hint := "rename one of them, or use its ID"
-	for _, name := range names {
-		if machine, err := via.Find(ctx, c, name); err == nil {
-			hint += fmt.Sprintf("\nfor %s: ssh %s.%s", name, machine.ID, opts.suffix)
+// findOnly returns the machine that all spellings select. One machine can have two, because a link keeps a former name.
+func (opts sshProxyOptions) findOnly(ctx context.Context, c *factory.Call, via reach.Reach, spellings []string) (namedMachine, error) {
+	var found []namedMachine
+	for _, word := range spellings {
+		machine, err := via.Find(ctx, c, word)
+		if err != nil {
+			return namedMachine{}, err
 		}
+		found = append(found, namedMachine{machine, word})
 	}
-	return fault.Usagef("ssh cannot tell %s apart, because it ignores case", strings.Join(names, " and ")).WithHint("%s", hint)
+
+	if !slices.ContainsFunc(found, func(m namedMachine) bool { return m.ID != found[0].ID }) {
+		isCurrent := func(m namedMachine) bool { return m.word == m.Name }
+		return found[max(slices.IndexFunc(found, isCurrent), 0)], nil
+	}
+
+	hint := "rename one of them, or use its ID"
+	for _, m := range found {
+		hint += fmt.Sprintf("\nfor %s: ssh %s.%s", m.word, m.ID, opts.suffix)
+	}
+	return namedMachine{}, fault.Usagef("ssh cannot tell %s apart, because it ignores case", strings.Join(spellings, " and ")).WithHint("%s", hint)
 }
 
 // leaveTerminalJob moves this process out of the job of the ssh that started it. With ControlPersist, other commands share
