@@ -161,12 +161,15 @@ func (s Setup) SetLauncher(t *Settings, l Launcher) error {
 	for _, assignment := range l.Variables {
 		script += printable.ShellCommand("export", assignment) + "\n"
 	}
-	script += fmt.Sprintf(`for fleet in %s fleet; do
-  if command -v "$fleet" >/dev/null; then exec "$fleet" "$@"; fi
+
+	programs := append(slices.Clone(l.Programs), "fleet")
+	advice := fmt.Sprintf("cannot find fleet; if it has moved, run: fleet ssh-setup --suffix %s --add-to ~/.ssh/config", s.suffix)
+	script += fmt.Sprintf(`for program in %s; do
+  if command -v "$program" >/dev/null; then exec "$program" "$@"; fi
 done
-echo 'cannot find fleet; if it has moved, run: fleet ssh-setup --suffix %s --add-to ~/.ssh/config' >&2
+echo %s >&2
 exit 255
-`, printable.ShellCommand(l.Programs...), s.suffix)
+`, printable.ShellCommand(programs...), printable.ShellCommand(advice))
 
 	path := filepath.Join(s.dir, s.suffix+".sh")
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
