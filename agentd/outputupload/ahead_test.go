@@ -13,6 +13,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -174,5 +175,36 @@ func restartDuringUpload(t *testing.T, isDamaged bool) {
 	}
 	if left, _ := filepath.Glob(m.dir + "/*"); len(left) > 0 {
 		t.Errorf("%s are left", strings.Join(left, ", "))
+	}
+}
+
+// The agent's peak memory depends on this, because pieces arrive faster than the garbage collector runs.
+func TestLaterPiecesAreSealedInMemoryOfFirst(t *testing.T) {
+	key, err := depot.NewAgeKey()
+	must(t, err)
+	readers := depot.MarkAcceptsCompression([]string{key.PublicKey()})
+	noise := make([]byte, 2*depot.FilesPieceBytes)
+	rand.Read(noise)
+
+	for name, archive := range map[string][]byte{"noise": noise, "text": bytes.Repeat([]byte("a line.\n"), len(noise)/8)} {
+		t.Run(name, func(t *testing.T) {
+			j := &job{Uploader: new(Uploader), sessionDir: t.TempDir()}
+			j.Init()
+			must(t, os.WriteFile(filepath.Join(j.sessionDir, shim.FetchedFile), archive, 0o600))
+			seal := func(number int) {
+				must(t, j.sealToFile(t.Context(), j.checkpoint.depotObject(depot.StreamFetched, number), readers, j.piecePath(number)))
+			}
+
+			var before, after runtime.MemStats
+			seal(0)
+			runtime.ReadMemStats(&before)
+			seal(1)
+			seal(1) // a retry verifies the file
+			runtime.ReadMemStats(&after)
+
+			if allocated := after.TotalAlloc - before.TotalAlloc; allocated > depot.FilesPieceBytes/4 {
+				t.Errorf("the second piece allocated %d bytes, want at most a quarter of its size", allocated)
+			}
+		})
 	}
 }

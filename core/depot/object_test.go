@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"os"
 	"testing"
 	"time"
 
@@ -39,6 +40,23 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 	} {
 		if _, _, err := o.Open(key, data); !errors.Is(err, ErrForged) {
 			t.Errorf("other %s: got %v, want %v", name, err, ErrForged)
+		}
+	}
+}
+
+func TestOnlyWholeObjectInFileHasValidMAC(t *testing.T) {
+	o := Object{RandomSlot(), StreamFetched, 0}
+	data := append([]byte("sealed"), o.mac([]byte("sealed"))...)
+	for content, want := range map[string]bool{string(data): true, string(data[1:]): false, string(data) + "x": false, "short": false, "": false} {
+		file, err := os.Create(t.TempDir() + "/object")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+
+		file.WriteString(content)
+		if got := o.FileHasValidMAC(file); got != want {
+			t.Errorf("%d of %d bytes: got %t, want %t", len(content), len(data), got, want)
 		}
 	}
 }
