@@ -179,7 +179,7 @@ func restartDuringUpload(t *testing.T, isDamaged bool) {
 }
 
 // The agent's peak memory depends on this, because pieces arrive faster than the garbage collector runs.
-func TestLaterPiecesAreSealedInMemoryOfFirst(t *testing.T) {
+func TestSealingReusesMemoryAcrossPieces(t *testing.T) {
 	key, err := depot.NewAgeKey()
 	must(t, err)
 	readers := depot.MarkAcceptsCompression([]string{key.PublicKey()})
