@@ -398,6 +398,9 @@ func (a *Agent) ReloadCredentialsAndProxy() {
 	if l := a.checkInLoop.Load(); l != nil {
 		l.NotifyReloaded()
 	}
+	if a.loadJoinMark() {
+		a.claimSoon()
+	}
 }
 
 // ReloadKeepingConnection rereads the signers and the next proxy setting, and then triggers a check-in. Unlike

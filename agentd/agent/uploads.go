@@ -29,6 +29,7 @@ func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() ti
 func (a *Agent) newDepotUploader(grant *wire.DepotGrant, stuck bool) outputupload.Storage {
 	route := a.depotRoute()
 	route.CurrentProxy = func() proxy.Setting { return a.proxy.Load().Setting }
+	route.OnNoConnection = a.doorbell.OnNoConnection
 	route.AvoidPlanePort = stuck // the watcher still probes both ports, at a rate that R45 allows
 	return reportingDepotWriter{depot.NewSlotWriter(grant, route), func(err error) {
 		a.depotWatch.RecordResult(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)

@@ -343,6 +343,8 @@ func (e *enrollment) ensureAdmitted(ctx context.Context, roots string, signers [
 		return err
 	}
 
+	agent.MarkJoined(e.dirs.Data)
+
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
 	// credential at once.
 	newMintClient(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)

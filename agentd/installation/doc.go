@@ -35,6 +35,9 @@
 //   - `activity.jsonl`: who has done what. See package activitylog.
 //   - `through-sudo`: while it exists, the agent adds no block of the team's keys to authorized_keys.
 //   - `no-meetings`: while it exists, the machine refuses relayed connections.
+//   - `bell.json`: the ticket with which the machine waits at the depot. See package doorbell.
+//   - `no-connection` (also in the runtime directory): an order's process could not connect to the depot.
+//   - `joined`: its time is when the machine joined without SSH.
 //   - `listen`: address of the loopback port.
 //   - `latch`: a user stopped the agent.
 //   - `drain`: a user drains the machine.

@@ -113,12 +113,16 @@ type Runner struct {
 	// must not block. Both can be nil.
 	ShutdownPending func() bool
 	RequestCheckIn  func()
+	// WantsJoinPolls reports whether the machine should poll because it has just joined. It can be nil.
+	WantsJoinPolls func() bool
 
 	initOnce  sync.Once
 	wake      chan struct{}
 	startsWG  sync.WaitGroup
 	startedAt time.Time
 	spawn     func(func()) // runs a function in the background
+
+	sawOverload bool // it ends the polls of WantsJoinPolls; only Run's goroutine uses it
 
 	// The next three fields are atomic because the OnCheckIn method sets them and must not block. It cannot take
 	// mu, which is held while the journal is written to disk.
@@ -252,6 +256,7 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 		return running
 	}
 	if err != nil {
+		r.sawOverload = r.sawOverload || isOverload(err)
 		r.checkedInSinceFailure.Store(false)
 		r.ordersMayBeWaiting.Store(true) // the lost answer may have contained an order
 		// A check-in that has overtaken the request counts as the next one. It may be the very cause of the failure, if it

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/agentd/doorbell"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/client/proxy"
@@ -78,6 +79,7 @@ func (h *carrier) downloadFiles(ctx context.Context, dir string) error {
 	if p.KeysToRecheck != nil {
 		source := proxy.SettingSource{DataDir: string(p.KeysToRecheck.DataDir), ServiceEnvSetting: route.Proxy}
 		route.CurrentProxy = source.Current
+		route.OnNoConnection = func() { doorbell.MarkNoConnection(source.DataDir) }
 	}
 
 	route.ClockLag = func() time.Duration { return h.clockLagBehindPlane(ctx) }

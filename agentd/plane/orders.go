@@ -65,3 +65,6 @@ func (o OrderClient) send(ctx context.Context, path, id string, body, into any) 
 // IsPermanent reports whether the plane will never accept this request, for example because it does not
 // know the order.
 func (r *Refusal) IsPermanent() bool { return r.notFound || r.badRequest }
+
+// IsOverload reports whether the plane, or a proxy in front of it, wants fewer requests.
+func (r *Refusal) IsOverload() bool { return r.Code == wire.CodeBusy }
