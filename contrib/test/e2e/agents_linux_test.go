@@ -132,11 +132,17 @@ func (b devBox) discardsKeysTypedAtDepot() {
 	})
 
 	b.crashRelay()
-	b.depot.Stall()
+	b.poll("the end of the relay", func() error {
+		if shown := b.must("fleet", "show", "box"); strings.Contains(shown, "still open") {
+			return errors.New(shown)
+		}
+		return nil
+	})
+	resume := b.suspend(b.h)
 	window := b.typing("attach", "--via-depot", "box", "asks")
 	window.shows("to connect through the depot")
 	io.WriteString(window.terminal, "\n")
-	b.depot.Flow()
+	resume()
 	window.shows("discarded the keys")
 	window.shows("Push?")
 	window.answers("no", "the answer is [no]")

@@ -96,6 +96,17 @@ func (s *typedShell) shows(words string) {
 	})
 }
 
+// suspend keeps a host from responding until resume() is called.
+func (w *world) suspend(h *lab.Host) (resume func()) {
+	w.t.Helper()
+	if err := h.Suspend(); err != nil {
+		w.t.Fatal(err)
+	}
+	resume = func() { h.Resume() }
+	w.t.Cleanup(resume)
+	return resume
+}
+
 func (s *typedShell) answers(line, words string) {
 	s.w.t.Helper()
 	io.WriteString(s.terminal, line+"\n")
@@ -120,8 +131,10 @@ func TestRelayReachesMachineWithoutSSH(t *testing.T) { // R50
 	w.fails(255, "no SSH destination", "exec", "kiosk", "--or-depot=false", "--", "true")
 	w.fails(9, "over a relayed connection", "stop", "kiosk", "--via-depot")
 
+	resume := w.suspend(h)
 	shell := w.typing("shell", "kiosk")
 	shell.shows("no link to kiosk; asking it to connect through the depot (next check-in in")
+	resume()
 	shell.shows("dana@")
 	shell.answers("kept=confidential; echo $((6*7))", "42")
 	restartDepot()

@@ -70,6 +70,9 @@ var everydayLines = []everydayLine{
 	},
 }
 
+// findsBellInLog fails unless the account's agent has waited at the depot.
+const findsBellInLog = `find ~ -name agentd.log -exec cat {} + | grep 'waiting at the depot'`
+
 // perMachine matches what differs between any two machines or runs.
 var perMachine = regexp.MustCompile(`\b(web|kiosk|dana|erin|[a-z]_[a-z0-9]{8,})\b|batch \S+|order (output|dismiss|retry) \S+`)
 
@@ -147,7 +150,18 @@ func TestBothRoutesBehaveAlike(t *testing.T) {
 	})
 
 	t.Run("run shows the next check-in", func(t *testing.T) {
-		w.as(t).typing("run", "kiosk", "--", "true").ends("waiting for kiosk to fetch the order (next check-in in")
+		resume := w.as(t).suspend(h)
+		run := w.as(t).typing("run", "kiosk", "--", "echo", "has run")
+		run.shows("waiting for kiosk to fetch the order (next check-in in")
+		resume()
+		run.ends("has run")
+	})
+
+	t.Run("only the machine without a proxy has a bell", func(t *testing.T) { // R64
+		w := w.as(t)
+		w.sh(h, "dana", findsBellInLog)
+		w.nothing(h, "erin", findsBellInLog+" || true")
+		w.sh(h, "erin", "find ~ -name joined | grep .")
 	})
 	if orders := w.must("fleet", "show", "kiosk"); strings.Count(orders, "still open") != 1 {
 		t.Errorf("want one relay for all commands, got:\n%s", orders)

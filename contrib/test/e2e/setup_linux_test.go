@@ -292,6 +292,10 @@ fleet run kiosk --file prices.txt -- cat prices.txt`, w.sh(server, "dana", "cat 
 	if !strings.Contains(out, "using the depot https://depot.test\n") || !strings.Contains(out, "tea 3") {
 		t.Errorf("the file has not come through the depot: %s", out)
 	}
+	w.poll("a bell behind nginx", func() error { // R64
+		_, err := kiosk.Exec(t.Context(), "dana", "sh", "-c", findsBellInLog)
+		return err
+	})
 
 	w.setup(server, 0, "removed /etc/nginx\nmoved from https://depot.test", "--url https://fleet.test --depot-url https://fleet.test:8444")
 	w.sh(kiosk, "dana", "/opt/fleet/fleet whoami")

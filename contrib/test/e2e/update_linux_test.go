@@ -323,7 +323,7 @@ printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nConte
 func (w *world) versions(h *lab.Host) string {
 	w.t.Helper()
 	return w.sh(h, "dana",
-		"cd "+dataGlob+" && readlink current previous; ls -A -I receipt -I plane-time -I '*.copy' -I '.*.fleet-tmp-*'; ls -A versions; cat held 2>/dev/null; true")
+		"cd "+dataGlob+" && readlink current previous; ls -A -I receipt -I plane-time -I bell.json -I '*.copy' -I '.*.fleet-tmp-*'; ls -A versions; cat held 2>/dev/null; true")
 }
 
 // refusedUpdates tries updates that are refused or undone. The machine has the same version

@@ -64,11 +64,15 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		targets[i] = batch.Target{ID: o.Machine, Name: o.MachineName, Order: o}
 	}
 
+	bells := batchcmd.OpenBells(c, finder)
+	defer bells.Close()
+
 	report := follow.NewReport(c, follow.MachinesOf(targets), true, false)
 	watch := follow.Watch{
 		Report:            report,
 		Plane:             finder.VerifyingClient,
 		CheckIns:          finder.Client,
+		Bells:             bells,
 		BatchName:         found.OrderArg,
 		WaitsForStalled:   true,
 		ForceBatchSummary: opts.asBatch,

@@ -147,7 +147,7 @@ func ResolveMachineExactly(ctx context.Context, c *factory.Call, word string) (l
 // machineWithLocalLink combines the plane's record for "word" with the machine's link, if there is one. It uses the name from the
 // record, because the link's name may be outdated.
 func machineWithLocalLink(p *localstate.Plane, word string, m wire.Machine) (lookup.Machine, error) {
-	out := lookup.Machine{ID: m.ID, Name: m.Name, Unjoined: m.Admission != nil}
+	out := lookup.Machine{ID: m.ID, Name: m.Name, Unjoined: m.Admission != nil, WasPresent: m.Presence == wire.Present}
 	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
 		out.Link = &l
 		return out, lookup.CheckNameAgainstTeam(p, word, m.ID)

@@ -70,6 +70,24 @@ func (f *Finder) FindMachineCheckingName(ctx context.Context, word string) (look
 		return m, err
 	}
 
+	return f.checkKnownName(word, m)
+}
+
+// CheckFoundName is FindMachineCheckingName for a machine that the caller has just found at the plane. Unless the word is an
+// abbreviation, it does not ask the plane again.
+func (f *Finder) CheckFoundName(ctx context.Context, word string, found lookup.Machine) (lookup.Machine, error) {
+	if word != found.Name && word != found.ID {
+		return f.FindMachineCheckingName(ctx, word)
+	}
+
+	if err := lookup.CheckNameAgainstLinks(ctx, f.Plane, f.Client, word, wire.Machine{ID: found.ID, Name: found.Name}); err != nil {
+		return found, err
+	}
+	return f.checkKnownName(word, found)
+}
+
+// checkKnownName returns the plane's machine with its link, or an error if this workstation knows it by another name.
+func (f *Finder) checkKnownName(word string, m lookup.Machine) (lookup.Machine, error) {
 	a, err := f.Plane.MachineKeys().AudienceKey(m.ID)
 	if err != nil {
 		return m, err

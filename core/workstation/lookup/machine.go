@@ -21,6 +21,8 @@ type Machine struct {
 	UsesRelay bool
 	// Unjoined means that the machine was looked up by name, and has not used its admission yet.
 	Unjoined bool
+	// WasPresent means that the plane reported the machine as present when it was looked up by name.
+	WasPresent bool
 }
 
 // DisplayName returns the machine's printable name, or its ID if it has no name.

@@ -28,9 +28,11 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 	for _, tc := range []struct {
 		name, waitsFor   string
 		isTerminal, json bool
+		isPrompt         bool
 		want             int
 	}{
 		{name: "terminal", waitsFor: wire.OrderWaitsCheckIn, isTerminal: true, want: 1},
+		{name: "machine responds", waitsFor: wire.OrderWaitsCheckIn, isTerminal: true, isPrompt: true},
 		{name: "script", waitsFor: wire.OrderWaitsCheckIn},
 		{name: "JSON", waitsFor: wire.OrderWaitsCheckIn, isTerminal: true, json: true},
 		{name: "behind another order", waitsFor: wire.OrderWaitsTurn, isTerminal: true},
@@ -38,7 +40,11 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeFleet(tc.waitsFor)
 			targets := []batch.Target{{ID: "m0", Name: "m0", Order: f.orders[0]}}
-			f.after(12*time.Second, func() { f.end(0, 0) })
+			wait := 12 * time.Second
+			if tc.isPrompt {
+				wait = MentionCheckInAfter - time.Millisecond
+			}
+			f.after(wait, func() { f.end(0, 0) })
 			var screen strings.Builder
 			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&screen), Getenv: func(string) string { return "" }, JSON: tc.json}
 			if tc.isTerminal {
