@@ -31,6 +31,7 @@
 //   - scrollback: the bytes that fleet attach receives after a file listing, compared with tmux
 //   - throughput: fleet run --file through a nearby depot to a machine
 //   - orders: fleet run on one machine
+//   - first: the first command to an idle machine behind NAT, compared with ssh -J through a reverse tunnel
 //
 // The first argument is the directory of the programs, which must contain artifacts/. An
 // optional second argument selects one part. Flags before the arguments set the sizes of the parts "many" and "sudo".
@@ -96,7 +97,8 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 		{"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"streams", streams},
 		{"plainssh", plainSSH}, {"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
 		{"recopy", tree.measure}, {"sharing", sharing}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays},
-		{"depot", rows.measure}, {"downloaders", devices.measure}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback}} {
+		{"depot", rows.measure}, {"downloaders", devices.measure}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback},
+		{"first", firstCommand}} {
 		if part != "" && part != p.name {
 			continue
 		}

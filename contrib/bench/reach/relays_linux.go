@@ -27,23 +27,13 @@ func relays(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	jump, err := b.lab.Host(ctx, lab.HostSpec{Name: "jump", Accounts: []lab.Account{{Name: "dana"}}})
-	if err != nil {
-		return err
-	}
-
-	at := b.lab.PlaneAddr()
-	toJump, err := wan.Listen(ctx, at+":2222", jump.Addr()+":22", wan.Profile{}) // the machine reaches only this address
+	toJump, err := b.openReverseTunnel(ctx, box)
 	if err != nil {
 		return err
 	}
 	defer toJump.Close()
 
-	file, err := b.config(fmt.Sprintf(peerConfig, box.Addr(), at, b.dir), box.KnownHosts())
-	if err != nil {
-		return err
-	}
-
+	at, file := b.lab.PlaneAddr(), b.dir+"/config"
 	b.pace = nil
 	if err := b.plane(ctx); err != nil {
 		return err
@@ -56,13 +46,6 @@ func relays(ctx context.Context, b *bench) (err error) {
 	defer depotd.Wait()
 	defer depotd.Process.Kill()
 
-	if err := box.Put("dana", b.lab.KeyPath(), "key", 0o600); err != nil {
-		return err
-	}
-	if out, err := box.Exec(ctx, "dana", "sh", "-c",
-		"cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >log 2>&1 || { cat log; exit 1; }"); err != nil {
-		return fmt.Errorf("ssh -R: %w: %s", err, out)
-	}
 	defer b.do("fleet", "mux", "stop")
 	defer b.do("ssh", "-F", file, "-O", "exit", "peer")
 
@@ -77,6 +60,33 @@ func relays(ctx context.Context, b *bench) (err error) {
 	}
 
 	return b.openPlaces(ctx, depotd.Process.Pid, pin)
+}
+
+// openReverseTunnel connects box to a new jump host, and writes the ssh configuration in which "peer" leads through that tunnel.
+func (b *bench) openReverseTunnel(ctx context.Context, box *lab.Host) (_ *wan.Proxy, err error) {
+	jump, err := b.lab.Host(ctx, lab.HostSpec{Name: "jump", Accounts: []lab.Account{{Name: "dana"}}})
+	if err != nil {
+		return nil, err
+	}
+
+	at := b.lab.PlaneAddr()
+	if _, err := b.config(fmt.Sprintf(peerConfig, box.Addr(), at, b.dir), box.KnownHosts()); err != nil {
+		return nil, err
+	}
+	if err := box.Put("dana", b.lab.KeyPath(), "key", 0o600); err != nil {
+		return nil, err
+	}
+
+	toJump, err := wan.Listen(ctx, at+":2222", jump.Addr()+":22", wan.Profile{}) // the machine reaches only this address
+	if err != nil {
+		return nil, err
+	}
+	if out, err := box.Exec(ctx, "dana", "sh", "-c",
+		"cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >log 2>&1 || { cat log; exit 1; }"); err != nil {
+		toJump.Close()
+		return nil, fmt.Errorf("ssh -R: %w: %s", err, out)
+	}
+	return toJump, nil
 }
 
 const peerConfig = `Host box
