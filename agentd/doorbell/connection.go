@@ -20,12 +20,12 @@ const (
 
 // Reasons why a connection ends.
 var (
-	errUnwanted    = errors.New("the ticket or the machine's settings changed")
-	errOffline     = errors.New("the machine is not checking in")
-	errInTheWay    = errors.New("a relay or a transfer got no connection, although the bell works")
-	errNoEcho      = errors.New("the depot did not respond to a ping")
-	errOverBudget  = errors.New("the bell's traffic budget is used up")
-	errUnknownSign = errors.New("the depot sent neither a ring nor an echo")
+	errUnwanted        = errors.New("the ticket or the machine's settings changed")
+	errOffline         = errors.New("the machine is not checking in")
+	errBlocksOtherWork = errors.New("a relay or a transfer got no connection, although the bell works")
+	errNoEcho          = errors.New("the depot did not respond to a ping")
+	errOverBudget      = errors.New("the bell's traffic budget is used up")
+	errUnknownSignal   = errors.New("the depot sent neither a ring nor an echo")
 )
 
 // connection is an open bell.
@@ -35,8 +35,8 @@ type connection struct {
 	openedWith Ticket
 	pingedAt   time.Time
 	awaitsEcho bool
-	// isOnTrial means that the next echo closes the bell. Without an echo, the depot is down, and the bell is not to blame.
-	isOnTrial bool
+	// closesAtEcho means that the next echo closes the bell. Without an echo, the depot is down, and the bell is not to blame.
+	closesAtEcho bool
 }
 
 // connectAndListen holds one connection, and returns why it ended.
@@ -56,12 +56,12 @@ func (k *Keeper) connectAndListen(ctx context.Context, t Ticket) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 
-	signs := make(chan byte)
+	signals := make(chan byte)
 	conn.SetReadDeadline(time.Now().Add(depot.BellSilenceLimit))
-	reading.Go(func() { end(readSigns(ctx, conn, signs)) })
+	reading.Go(func() { end(readSignals(ctx, conn, signals)) })
 
 	c := &connection{Keeper: k, conn: conn, openedWith: t, pingedAt: k.Now()}
-	return c.listen(ctx, signs)
+	return c.listen(ctx, signals)
 }
 
 func (k *Keeper) setOpen(isOpen bool) {
@@ -71,26 +71,26 @@ func (k *Keeper) setOpen(isOpen bool) {
 	k.isSuspected = false
 }
 
-func readSigns(ctx context.Context, conn net.Conn, signs chan<- byte) error {
-	sign := make([]byte, 1)
+func readSignals(ctx context.Context, conn net.Conn, signals chan<- byte) error {
+	signal := make([]byte, 1)
 	for {
-		if _, err := io.ReadFull(conn, sign); err != nil {
+		if _, err := io.ReadFull(conn, signal); err != nil {
 			return err
 		}
 		select {
-		case signs <- sign[0]:
+		case signals <- signal[0]:
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-func (c *connection) listen(ctx context.Context, signs <-chan byte) error {
-	err := c.hearRing() // one may have come before the connection
+func (c *connection) listen(ctx context.Context, signals <-chan byte) error {
+	err := c.claimAfterRing() // one may have come before the connection
 	for err == nil {
 		select {
-		case sign := <-signs:
-			err = c.hear(sign)
+		case signal := <-signals:
+			err = c.handleSignal(signal)
 		case <-c.wake:
 			err = c.reconsider()
 		case <-ctx.Done():
@@ -103,14 +103,14 @@ func (c *connection) listen(ctx context.Context, signs <-chan byte) error {
 	return err
 }
 
-func (c *connection) hear(sign byte) error {
+func (c *connection) handleSignal(signal byte) error {
 	switch {
-	case sign == depot.BellRing:
-		return c.hearRing()
-	case sign != depot.BellPing, !c.awaitsEcho:
-		return errUnknownSign
-	case c.isOnTrial:
-		return errInTheWay
+	case signal == depot.BellRing:
+		return c.claimAfterRing()
+	case signal != depot.BellPing, !c.awaitsEcho:
+		return errUnknownSignal
+	case c.closesAtEcho:
+		return errBlocksOtherWork
 	}
 
 	c.awaitsEcho = false
@@ -118,7 +118,7 @@ func (c *connection) hear(sign byte) error {
 	return nil
 }
 
-func (c *connection) hearRing() error {
+func (c *connection) claimAfterRing() error {
 	c.mu.Lock()
 	isAffordable, mayClaim := c.allowance.spendOnRing()
 	c.mu.Unlock()
@@ -136,7 +136,7 @@ func (c *connection) hearRing() error {
 func (c *connection) reconsider() error {
 	c.mu.Lock()
 	isOnline := c.isOnline
-	c.isOnTrial = c.isSuspected
+	c.closesAtEcho = c.isSuspected
 	c.mu.Unlock()
 
 	if !isOnline {
@@ -151,7 +151,7 @@ func (c *connection) reconsider() error {
 		return errNoEcho
 	case c.awaitsEcho:
 		return nil
-	case c.isOnTrial, silence >= pingAfter:
+	case c.closesAtEcho, silence >= pingAfter:
 		return c.ping()
 	}
 	return nil

@@ -7,7 +7,7 @@
 //  2. The bell gives way to everything else, because a gateway may allow the machine only a few connections. It closes when a
 //     check-in fails. If a relay or a transfer gets no connection while the bell works, it stays closed for an hour.
 //  3. A machine waits for depot.BellLifetime after an order, and only while it accepts that order's signer. It does not wait if
-//     its interval is a minute or more, because someone has chosen to spare its link.
+//     its interval is a minute or more, because someone has chosen to reduce its traffic.
 //  4. The keeper has no schedule of its own. It connects only after an accepted check-in or an order, so it is silent while the
 //     machine is offline, and machines return to a restarted depot spread over one interval (R19).
 //  5. Connections, pings and rings that bring no order share one traffic budget, whatever the network or the depot does (R45).

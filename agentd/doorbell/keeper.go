@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// frugalInterval is the shortest check-in interval at which a machine does not wait.
-	frugalInterval = time.Minute
+	// longInterval is the shortest check-in interval at which a machine does not wait.
+	longInterval = time.Minute
 	// A connection that ends before stableAfter counts as a failure, and doubles the delay before the next one.
 	stableAfter     = 10 * time.Minute
 	firstRetryDelay = 5 * time.Second
@@ -43,14 +43,14 @@ type Keeper struct {
 	retryDelays backoff.Delays
 	yield       pause
 
-	mu          sync.Mutex
-	ticket      Ticket
-	allowance   allowance
-	retry       pause
-	isOnline    bool // the plane accepted the latest check-in
-	isFrugal    bool // see frugalInterval
-	isOpen      bool
-	isSuspected bool // other work got no connection while this one was open
+	mu              sync.Mutex
+	ticket          Ticket
+	allowance       allowance
+	retry           pause
+	isOnline        bool // the plane accepted the latest check-in
+	hasLongInterval bool // see longInterval
+	isOpen          bool
+	isSuspected     bool // other work got no connection while this one was open
 }
 
 // pause is a time without a connection. It also ends if the clock is set far back.
@@ -77,7 +77,7 @@ func (k *Keeper) OnCheckIn(interval time.Duration) {
 	defer k.mu.Unlock()
 
 	k.isOnline = true
-	k.isFrugal = interval >= frugalInterval
+	k.hasLongInterval = interval >= longInterval
 	k.allowance.earn(now)
 	k.wakeUp()
 }
@@ -124,11 +124,11 @@ func (k *Keeper) OnNoConnection() {
 	}
 }
 
-// WouldPollsHelp reports whether the machine hears no bell, and nobody has chosen to spare its link.
+// WouldPollsHelp reports whether the machine hears no bell, and nobody has chosen to reduce its traffic.
 func (k *Keeper) WouldPollsHelp() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return !k.isOpen && !k.isFrugal
+	return !k.isOpen && !k.hasLongInterval
 }
 
 func (k *Keeper) wakeUp() {
@@ -164,10 +164,10 @@ func (k *Keeper) Run(ctx context.Context) {
 // wantedTicket returns the latest ticket, and reports whether the machine should wait with it. If so, it saves the ticket.
 func (k *Keeper) wantedTicket() (t Ticket, isWanted bool) {
 	k.mu.Lock()
-	t, isFrugal := k.ticket, k.isFrugal
+	t, hasLongInterval := k.ticket, k.hasLongInterval
 	k.mu.Unlock()
 
-	if isFrugal || !t.isCurrent(k.Now()) || !k.Permits(t) {
+	if hasLongInterval || !t.isCurrent(k.Now()) || !k.Permits(t) {
 		return t, false
 	}
 	k.saveIfDue(t)
@@ -200,7 +200,7 @@ func (k *Keeper) planNextConnection(why error, wasStable bool) {
 	defer k.mu.Unlock()
 
 	switch {
-	case errors.Is(why, errInTheWay):
+	case errors.Is(why, errBlocksOtherWork):
 		k.yield = pause{now, yieldDuration}
 	case errors.Is(why, errUnwanted), wasStable && errors.Is(why, errNoEcho):
 		k.wakeUp() // a check-in or an order has just caused this, as after sleep or on a new network

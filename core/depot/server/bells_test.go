@@ -52,23 +52,23 @@ func (f *fixture) setBellLimits(limits bellLimits) {
 	f.server.bells.limits = limits
 }
 
-func nextSign(conn net.Conn) (byte, error) {
+func nextSignal(conn net.Conn) (byte, error) {
 	conn.SetReadDeadline(time.Now().Add(time.Minute))
-	sign := make([]byte, 1)
-	_, err := io.ReadFull(conn, sign)
-	return sign[0], err
+	signal := make([]byte, 1)
+	_, err := io.ReadFull(conn, signal)
+	return signal[0], err
 }
 
-func wantSign(t *testing.T, conn net.Conn, want byte) {
+func wantSignal(t *testing.T, conn net.Conn, want byte) {
 	t.Helper()
-	if got, err := nextSign(conn); got != want || err != nil {
-		t.Fatalf("got the sign %d and %v, want %d", got, err, want)
+	if got, err := nextSignal(conn); got != want || err != nil {
+		t.Fatalf("got the signal %d and %v, want %d", got, err, want)
 	}
 }
 
 func wantClosed(t *testing.T, conn net.Conn) {
 	t.Helper()
-	if _, err := nextSign(conn); err == nil || os.IsTimeout(err) {
+	if _, err := nextSignal(conn); err == nil || os.IsTimeout(err) {
 		t.Fatalf("got %v, want a closed connection", err)
 	}
 }
@@ -81,10 +81,10 @@ func TestRingReachesOnlyItsMachineOnce(t *testing.T) { // R64
 	must(t, f.wait(other))
 
 	must(t, f.Ring(t.Context(), []string{randomDigest(), rung.name, rung.name}))
-	wantSign(t, rung.conn, depot.BellRing)
+	wantSignal(t, rung.conn, depot.BellRing)
 	for _, w := range []*waiter{rung, other} {
 		w.conn.Write([]byte{depot.BellPing})
-		wantSign(t, w.conn, depot.BellPing)
+		wantSignal(t, w.conn, depot.BellPing)
 	}
 
 	other.conn.Write([]byte("data"))
@@ -125,7 +125,7 @@ func TestRemovalCanStillRingBellsOfRemovedKey(t *testing.T) { // R64
 	f.ahead.Store(int64(removedKeyGrace / 2))
 	f.server.closeBellsOfRemovedKeys()
 	must(t, f.Ring(t.Context(), []string{w.name}))
-	wantSign(t, w.conn, depot.BellRing)
+	wantSignal(t, w.conn, depot.BellRing)
 
 	f.ahead.Store(int64(removedKeyGrace))
 	f.server.closeBellsOfRemovedKeys()
@@ -192,7 +192,7 @@ func TestDepotRestartsUnderManyWaitingMachines(t *testing.T) { // R64
 		must(t, f.Ring(t.Context(), names))
 	}
 	for _, w := range waiters {
-		wantSign(t, w.conn, depot.BellRing)
+		wantSignal(t, w.conn, depot.BellRing)
 	}
 }
 
