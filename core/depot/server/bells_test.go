@@ -8,8 +8,10 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -132,13 +134,69 @@ func TestRemovalCanStillRingBellsOfRemovedKey(t *testing.T) { // R64
 	wantClosed(t, w.conn)
 }
 
-func TestLimitedKeyGetsHalfOfBellsBehindProxy(t *testing.T) { // R64
-	f := newFixture(t)
+// reserveWithLimitedKey adds a limited key to the signers file.
+func (f *fixture) reserveWithLimitedKey(t *testing.T) depot.Reservation {
 	job := newSigner(t)
 	limited := append([]byte(`command="true" `), ssh.MarshalAuthorizedKey(job.PublicKey())...)
 	must(t, os.WriteFile(f.config.SignersFile, append(limited, ssh.MarshalAuthorizedKey(f.signer.PublicKey())...), 0o600))
 	ofJob, err := f.Reserve(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 1))
 	must(t, err)
+	return ofJob
+}
+
+func TestLimitedKeyReplacesOnlyItsOwnBells(t *testing.T) { // R64
+	f := newFixture(t)
+	job := f.newWaiter(f.reserveWithLimitedKey(t))
+	must(t, f.wait(job))
+	first := job.conn
+	must(t, f.wait(job))
+	wantClosed(t, first)
+
+	full := f.newWaiter(f.reservation(1))
+	full.name = job.name
+	must(t, f.wait(full))
+	wantClosed(t, job.conn)
+
+	wantRefusal(t, f.wait(job), http.StatusServiceUnavailable)
+	must(t, f.Ring(t.Context(), []string{full.name}))
+	wantSignal(t, full.conn, depot.BellRing)
+}
+
+func TestRingsDoNotPileUpBehindMachineThatDoesNotRead(t *testing.T) { // R64
+	synctest.Test(t, func(t *testing.T) {
+		near, machine := net.Pipe()
+		defer machine.Close()
+		b := newBell("name", ticketKey{}, false)
+		b.conn = near
+		go b.echoPings()
+		machine.Write([]byte{depot.BellPing})
+		time.Sleep(bellWriteTimeout / 2)
+
+		var held atomic.Int32
+		for range 100 {
+			held.Add(1)
+			go func() {
+				defer held.Add(-1)
+				b.ring()
+			}()
+		}
+		synctest.Wait()
+		if got := held.Load(); got != 1 {
+			t.Errorf("%d rings wait behind the echo, want 1", got)
+		}
+
+		time.Sleep(bellWriteTimeout / 2)
+		synctest.Wait()
+		if got := held.Load(); got != 0 {
+			t.Errorf("%d rings still wait after the echo's deadline", got)
+		}
+		wantClosed(t, machine)
+	})
+}
+
+func TestLimitedKeyGetsHalfOfBellsBehindProxy(t *testing.T) { // R64
+	f := newFixture(t)
+	ofJob := f.reserveWithLimitedKey(t)
 
 	var last *waiter
 	for _, reservation := range []depot.Reservation{ofJob, f.reservation(1)} {
