@@ -49,6 +49,15 @@ func (a *allowance) spend(bytes float64) bool {
 	return true
 }
 
+// spendOnConnection reports whether the machine can afford a useful connection: its own claim, a ping, and a ring with its claim.
+func (a *allowance) spendOnConnection() bool {
+	const reserveBytes = 2*(ringBytes+claimBytes) + pingBytes
+	if a.bytes < connectionBytes+reserveBytes {
+		return false
+	}
+	return a.spend(connectionBytes)
+}
+
 // spendOnRing reports whether the machine can afford to hear a ring, and whether it may also claim.
 func (a *allowance) spendOnRing() (isAffordable, mayClaim bool) {
 	if !a.spend(ringBytes) {

@@ -13,8 +13,9 @@
 //  5. Connections, pings and rings that bring no order share one traffic budget, whatever the network or the depot does (R45).
 //  6. A depot can cause maxClaims empty claims, and then one for each check-in.
 //  7. A machine claims after it connects, so it misses no ring, and the depot stores none.
-//  8. The ticket is written at most once a day, unless its depot changes or its signer is removed. A lost or damaged ticket
-//     costs one slow command.
+//  8. The ticket is written at most once a day, unless its depot or its kind of signer changes, or its signer is removed. A
+//     lost or damaged ticket costs one slow command.
+//  9. A limited key's order does not renew the wait within a week of a full signer's, whose ticket the machine keeps.
 //
 // The package must know neither the plane nor what an order does.
 package doorbell

@@ -41,7 +41,7 @@ type Keeper struct {
 	// Only Run uses these fields.
 	saved       Ticket
 	retryDelays backoff.Delays
-	yield       pause
+	yield       pause // unlike retry, it outlasts an order
 
 	mu              sync.Mutex
 	ticket          Ticket
@@ -90,16 +90,15 @@ func (k *Keeper) OnOffline() {
 	k.wakeUp()
 }
 
-// OnOrder must be called for each order that starts. Its ticket can be empty. A limited key cannot move a waiting machine to
-// another depot.
+// OnOrder must be called for each order that starts. Its ticket can be empty.
 func (k *Keeper) OnOrder(t Ticket, isFullSigner bool) {
 	t.OrderedAt = k.Now()
+	t.IsFull = isFullSigner
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	k.allowance.refundRing()
-	mayReplace := isFullSigner || t.isForSameBell(k.ticket) || !k.ticket.isCurrent(t.OrderedAt)
-	if t.Proof != "" && mayReplace {
+	if t.Proof != "" && t.mayReplace(k.ticket) {
 		k.ticket = t
 		k.retry = pause{}
 		k.wakeUp()
@@ -148,7 +147,7 @@ func (k *Keeper) Run(ctx context.Context) {
 		}
 
 		t, isWanted := k.wantedTicket()
-		if !isWanted || !k.mayConnect() {
+		if !isWanted || !k.payForConnection() {
 			continue
 		}
 
@@ -167,15 +166,29 @@ func (k *Keeper) wantedTicket() (t Ticket, isWanted bool) {
 	t, hasLongInterval := k.ticket, k.hasLongInterval
 	k.mu.Unlock()
 
-	if hasLongInterval || !t.isCurrent(k.Now()) || !k.Permits(t) {
+	if hasLongInterval || !t.isCurrent(k.Now()) {
 		return t, false
 	}
+	if !k.Permits(t) {
+		k.dropPrecedence(t)
+		return t, false
+	}
+
 	k.saveIfDue(t)
 	return t, true
 }
 
-// mayConnect also pays for the connection.
-func (k *Keeper) mayConnect() bool {
+// dropPrecedence lets a limited key replace a ticket that the machine cannot use, such as that of a removed signer.
+func (k *Keeper) dropPrecedence(t Ticket) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.ticket == t {
+		k.ticket.IsFull = false
+	}
+}
+
+// payForConnection returns false, and pays nothing, if the machine must not connect now.
+func (k *Keeper) payForConnection() bool {
 	now := k.Now()
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -184,8 +197,7 @@ func (k *Keeper) mayConnect() bool {
 	if !k.isOnline || isPaused {
 		return false
 	}
-	// Without the bytes for its claim and first ping, a connection would be wasted.
-	return k.allowance.bytes >= connectionBytes+ringBytes+claimBytes+pingBytes && k.allowance.spend(connectionBytes)
+	return k.allowance.spendOnConnection()
 }
 
 // planNextConnection takes the reason why a connection failed or ended.
@@ -202,8 +214,12 @@ func (k *Keeper) planNextConnection(why error, wasStable bool) {
 	switch {
 	case errors.Is(why, errBlocksOtherWork):
 		k.yield = pause{now, yieldDuration}
-	case errors.Is(why, errUnwanted), wasStable && errors.Is(why, errNoEcho):
-		k.wakeUp() // a check-in or an order has just caused this, as after sleep or on a new network
+	case errors.Is(why, errOffline): // the bell may have taken the check-in's connection, and would take that of an order's result
+		k.yield = pause{now, k.retryDelays.Next()}
+	case errors.Is(why, errUnwanted): // there may be a new ticket
+		k.wakeUp()
+	case wasStable && errors.Is(why, errNoEcho): // a check-in has just worked, as after sleep or on a new network
+		k.wakeUp()
 	case isRefused && !refusal.IsTransient(): // the depot is too old, or does not accept the ticket
 		k.retry = pause{now, maxRetryDelay}
 	default:

@@ -344,3 +344,68 @@ func TestOnlyFullSignerMovesMachineToAnotherDepot(t *testing.T) {
 		m.want(t, "after a full signer's order", 2, 1)
 	})
 }
+
+func TestRingClaimsAfterReconnectOnEmptyBudget(t *testing.T) { // R64
+	synctest.Test(t, func(t *testing.T) {
+		m := start(t, filepath.Join(t.TempDir(), "bell"), echo)
+		m.mu.Lock()
+		m.allowance.bytes = 0
+		m.mu.Unlock()
+		m.order(danas, true)
+		m.want(t, "without savings", 0, 0)
+
+		for i := 0; i < 1000 && m.open.Load() == 0; i++ {
+			m.checkInFor(interval, interval)
+		}
+		m.checkInFor(4*interval, interval) // the first ping
+		m.ring()
+		if got := m.claims.Load(); got != 2 {
+			t.Errorf("got %d claims, want one for the connection and one for the ring", got)
+		}
+	})
+}
+
+func TestLimitedKeyReplacesOnlyOldOrUnusableFullTicket(t *testing.T) { // R64
+	synctest.Test(t, func(t *testing.T) {
+		m := start(t, filepath.Join(t.TempDir(), "bell"), echo)
+		ci := ticketOf("https://depot", "ci")
+		wantSigner := func(m *machine, when, want string) {
+			t.Helper()
+			m.order(ci, false)
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			if got := m.ticket.Signer; got != want {
+				t.Errorf("%s: it has the ticket of %q, want %q", when, got, want)
+			}
+		}
+
+		wantSigner(m, "without a ticket", "ci")
+		m.order(danas, true)
+		wantSigner(start(t, m.File, echo), "after a restart", "dana")
+
+		m.slept.Store(int64(fullPrecedence - time.Second))
+		wantSigner(m, "within a week", "dana")
+		m.slept.Store(int64(fullPrecedence))
+		wantSigner(m, "after a week", "ci")
+
+		m.order(danas, true)
+		m.isRemoved.Store(true)
+		m.checkInFor(interval, interval)
+		wantSigner(m, "after the full signer's removal", "ci")
+	})
+}
+
+func TestOrderKeepsPauseAfterFailedCheckIn(t *testing.T) { // R64
+	synctest.Test(t, func(t *testing.T) {
+		m := startAfterOrder(t, echo)
+		m.OnOffline()
+		m.want(t, "after the failure", 1, 0)
+
+		m.OnCheckIn(interval)
+		m.order(danas, true)
+		m.want(t, "after an order", 1, 0)
+
+		m.checkInFor(interval, interval)
+		m.want(t, "after the pause", 2, 1)
+	})
+}

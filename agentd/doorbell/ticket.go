@@ -11,13 +11,16 @@ import (
 const (
 	saveInterval   = 24 * time.Hour
 	maxTicketBytes = 8 << 10
+	// fullPrecedence is how long a limited key cannot replace a full signer's ticket.
+	fullPrecedence = depot.BellLifetime / 2
 )
 
 // Ticket is what a machine keeps of its latest order.
 type Ticket struct {
 	depot.BellTicket
 	MachineID string    `json:"machine"`
-	Signer    string    `json:"signer"` // the fingerprint of the order's signer
+	Signer    string    `json:"signer"`        // the fingerprint of the order's signer
+	IsFull    bool      `json:"full,omitzero"` // the signer is not a limited key
 	OrderedAt time.Time `json:"ordered_at"`
 }
 
@@ -25,6 +28,15 @@ func (t Ticket) isCurrent(now time.Time) bool { return now.Sub(t.OrderedAt).Abs(
 
 func (t Ticket) isForSameBell(other Ticket) bool {
 	return t.Depot == other.Depot && t.MachineID == other.MachineID
+}
+
+// mayReplace keeps a limited key from moving a waiting machine to another depot, and from displacing a full signer's recent ticket.
+func (t Ticket) mayReplace(old Ticket) bool {
+	if t.IsFull || !old.isCurrent(t.OrderedAt) {
+		return true
+	}
+	hasPrecedence := old.IsFull && t.OrderedAt.Sub(old.OrderedAt).Abs() < fullPrecedence
+	return t.isForSameBell(old) && !hasPrecedence
 }
 
 // readTicket returns an expired ticket if the file is missing or damaged.
@@ -42,7 +54,8 @@ func (k *Keeper) saveIfDue(t Ticket) {
 		return
 	}
 	isRecent := t.isForSameBell(k.saved) && t.OrderedAt.Sub(k.saved.OrderedAt).Abs() < saveInterval
-	if isRecent && k.Permits(k.saved) {
+	isEquivalent := isRecent && t.IsFull == k.saved.IsFull
+	if isEquivalent && k.Permits(k.saved) {
 		return
 	}
 
