@@ -12,8 +12,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// ringTimeout is how long a silent depot can delay the end of a command.
-const ringTimeout = 3 * time.Second
+const (
+	ringTimeout = 3 * time.Second
+	// ringCloseTimeout is how long a silent depot can delay the end of a command.
+	ringCloseTimeout = time.Second
+)
 
 // Bells tells machines that wait at the built-in depot to ask the plane for orders now. A machine that does not hear it asks
 // after its next check-in, so no failure is an error (R64). A nil *Bells rings nobody. It is not safe for concurrent use, and the
@@ -24,6 +27,7 @@ type Bells struct {
 	pin     string
 	rung    map[string]bool // by machine ID; at most depot.MaxRings
 	ringing sync.WaitGroup
+	cancels []context.CancelFunc // one for each request
 }
 
 // NewBells returns the bells of one command at the depot with this pin.
@@ -31,10 +35,11 @@ func (f *Finder) NewBells(client *depot.Client, pin string) *Bells {
 	return &Bells{finder: f, depot: depot.BuiltIn{Client: client}, pin: pin, rung: map[string]bool{}}
 }
 
-// Ring rings the machines with these IDs in the background. It skips new machines once it has rung depot.MaxRings.
-func (b *Bells) Ring(ctx context.Context, machines []string) {
+// Ring rings the machines with these IDs in the background, and reports whether it rings any. It skips new machines once it has
+// rung depot.MaxRings.
+func (b *Bells) Ring(ctx context.Context, machines []string) bool {
 	if b == nil {
-		return
+		return false
 	}
 
 	var names []string
@@ -48,16 +53,18 @@ func (b *Bells) Ring(ctx context.Context, machines []string) {
 		}
 	}
 	if len(names) == 0 {
-		return
+		return false
 	}
 
+	timeoutCtx, cancel := context.WithTimeout(ctx, ringTimeout)
+	b.cancels = append(b.cancels, cancel)
 	b.ringing.Go(func() {
-		timeoutCtx, cancel := context.WithTimeout(ctx, ringTimeout)
 		defer cancel()
 		if err := b.depot.Ring(timeoutCtx, names); err != nil && ctx.Err() == nil {
 			b.finder.Progress.Verbosef("cannot wake the machines through the depot: %v", err)
 		}
 	})
+	return true
 }
 
 func (b *Bells) nameOf(machine string) (name string, known bool) {
@@ -69,11 +76,19 @@ func (b *Bells) nameOf(machine string) (name string, known bool) {
 	return depot.BellName(key.Audience, machine, b.pin), err == nil
 }
 
-// Close waits for the rings that are on their way.
+// Close waits briefly for the rings that are on their way.
 func (b *Bells) Close() {
-	if b != nil {
-		b.ringing.Wait()
+	if b == nil {
+		return
 	}
+
+	giveUp := time.AfterFunc(ringCloseTimeout, func() {
+		for _, cancel := range b.cancels {
+			cancel()
+		}
+	})
+	defer giveUp.Stop()
+	b.ringing.Wait()
 }
 
 // ring wakes the machines for which the plane has just accepted an order or a stop.

@@ -39,7 +39,7 @@ func TestCommandRingsLimitedNumberOfPresentMachines(t *testing.T) { // R64
 	pending[0].PlaneRecord.WaitsFor = []string{wire.Absent}
 	(&Plan{client: b.Client}).ring(t.Context(), pending)
 	b.Bells.Ring(t.Context(), lookup.IDs(b.machines))
-	b.Bells.Close()
+	b.Bells.ringing.Wait() // Close gives up too soon for a busy host
 
 	for i, m := range b.machines {
 		want := 2

@@ -10,7 +10,7 @@ import (
 
 // Ringer is the part of batch.Bells that a Watch needs.
 type Ringer interface {
-	Ring(ctx context.Context, machines []string)
+	Ring(ctx context.Context, machines []string) (ringsAny bool)
 }
 
 // ringWaveInterval gives the machines of one wave time to take the free slots.
@@ -53,8 +53,9 @@ func (s *watchRun) ringUnheldOrders(ctx context.Context) {
 		m.needsRing = false
 		machines = append(machines, m.ID)
 	}
-	s.Bells.Ring(ctx, machines)
-	s.follower.pollSooner()
+	if s.Bells.Ring(ctx, machines) {
+		s.follower.pollSooner()
+	}
 }
 
 func isPacingHold(reason string) bool {

@@ -21,7 +21,7 @@ type fakeBells struct {
 	rung []string
 }
 
-func (b *fakeBells) Ring(ctx context.Context, machines []string) {
+func (b *fakeBells) Ring(ctx context.Context, machines []string) bool {
 	b.rung = append(b.rung, machines...)
 	for _, id := range machines {
 		if id != "m1" {
@@ -30,6 +30,7 @@ func (b *fakeBells) Ring(ctx context.Context, machines []string) {
 			b.RequestPickUp(ctx, one, "")
 		}
 	}
+	return true
 }
 
 func TestWatchRingsFewMachinesForEachFreeSlot(t *testing.T) { // R64
