@@ -18,7 +18,7 @@ func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) 
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, checkInLookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, CheckInLookupTimeout)
 	defer cancel()
 
 	ahead := ""
