@@ -13,8 +13,13 @@ const joinPollInterval = 4 * time.Second
 
 // withJoinPoll shortens the delay before the next claim of a machine that has just joined.
 func (r *Runner) withJoinPoll(delay time.Duration, offer *wire.OrderOffer) time.Duration {
+	if r.WantsJoinPolls == nil || !r.WantsJoinPolls() {
+		r.sawOverload = false // the machine may join again
+		return delay
+	}
+
 	isAnswered := offer.SupportsBatches // false after a rejection
-	if r.WantsJoinPolls == nil || r.sawOverload || !isAnswered || !r.WantsJoinPolls() {
+	if r.sawOverload || !isAnswered {
 		return delay
 	}
 	return min(delay, joinPollInterval)
