@@ -10,10 +10,8 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/rotation"
 )
-
-// drillRestoreTimeout is the extra time, beyond --timeout, that fleet allows for a drill to restore the old gate token.
-const drillRestoreTimeout = 10 * time.Minute
 
 type drillRotateOptions struct {
 	timeout time.Duration
@@ -41,37 +39,32 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	if opts.timeout <= 0 {
 		return fault.Usagef("--timeout must be greater than 0")
 	}
-	_, client, err := c.Factory.ConnectPlane()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 	c = silenceIfQuiet(c, opts.quiet)
 
-	r, err := client.UpdateRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, MaxDrillS: opts.timeout.Seconds()})
-	if err != nil {
+	deps := factory.RotationDeps(c, plane, client, "")
+	deps.OnProgress = stepPrinter(c.Call)
+	outcome, err := rotation.Drill(ctx, deps, opts.timeout)
+	if err := printOutcome(c.Call, outcome, err); err != nil {
 		return err
-	}
-	r, err = watchRotation(ctx, c.Call, client, r, opts.timeout+drillRestoreTimeout, gateRotator{})
-	if err != nil {
-		return explainUnfinished(c.Call, r, err)
 	}
 
-	if err := showRotation(c.Call, r); err != nil {
-		return err
-	}
-	switch {
+	switch r := outcome.State; {
 	case r.State != wire.RotationDrilled:
 		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
 	case len(r.MissedDrill) > 0:
 		count := phrase.CountWithNoun(len(r.MissedDrill), "machine or other client", "machines or other clients")
 		exit := fault.Partial
-		if !slices.ContainsFunc(r.MissedDrill, func(s wire.RotationStraggler) bool { return !isAbsentMachine(s) }) {
+		if !slices.ContainsFunc(r.MissedDrill, func(s wire.RotationStraggler) bool { return !rotation.IsAbsentMachine(s) }) {
 			exit = fault.NotYet
 		}
 		if exit == fault.NotYet && opts.quiet {
 			return &command.SilentExit{Status: exit}
 		}
-		return fault.New(exit, "stragglers", "%s did not take part in the drill: %s", count, stragglerNames(r.MissedDrill)).
+		return fault.New(exit, "stragglers", "%s did not take part in the drill: %s", count, rotation.StragglerNames(r.MissedDrill)).
 			WithHint("a real rotation would wait for them, unless you skip them with --leave")
 	}
 	return nil

@@ -3,11 +3,11 @@ package rotate
 import (
 	"context"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/rotation"
 )
 
 type gateOptions struct {
@@ -64,63 +64,14 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 	}
 
 	files := warnOfOutdatedJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
-	mover := &skippingRotator{call: c.Call, client: client, shouldSkip: func(s wire.RotationStraggler) bool {
-		return (opts.skipAbsent && isAbsentMachine(s)) || files.HasJoinToken(s.Machine)
-	}}
-	return runMaterialRotation(ctx, silenceIfQuiet(c, opts.quiet).Call, client, mover, opts.rolloutOptions)
-}
-
-// gateRotator is the rotator for the gate token. The plane generates the new token itself.
-type gateRotator struct{}
-
-func (gateRotator) materialKind() string { return wire.MaterialGate }
-
-func (gateRotator) prepareStart(context.Context, fetchRotation, *wire.RotationRequest) (bool, error) {
-	return false, nil
-}
-
-func (gateRotator) prepareAbort(context.Context, fetchRotation, *wire.RotationRequest) error {
-	return nil
-}
-
-func (gateRotator) onPoll(context.Context, wire.MaterialRotation) {}
-
-func (gateRotator) updateLocalTrust(context.Context, wire.MaterialRotation) error { return nil }
-
-// isAbsentMachine reports whether a straggler is a machine that is not present.
-func isAbsentMachine(s wire.RotationStraggler) bool {
-	return s.Machine != "" && s.Presence != wire.Present
-}
-
-// skippingRotator is a gateRotator that tells the plane not to wait for some stragglers. They are not locked out, because a
-// machine needs only its own credential to fetch the new gate token later (R26).
-type skippingRotator struct {
-	gateRotator
-	call             *command.Call
-	client           *planeclient.Client
-	shouldSkip       func(wire.RotationStraggler) bool
-	planeRefusedSkip bool
-}
-
-func (m *skippingRotator) onPoll(ctx context.Context, r wire.MaterialRotation) {
-	if m.planeRefusedSkip || r.Drill || (r.Step != wire.StepRoll && r.Step != wire.StepProve) {
-		return
+	req := opts.request(c.Call, wire.MaterialGate)
+	req.SkipsStraggler = func(s wire.RotationStraggler) bool {
+		return (opts.skipAbsent && rotation.IsAbsentMachine(s)) || files.HasJoinToken(s.Machine)
 	}
 
-	request := wire.RotationRequest{Action: wire.RotationLeave}
-	for _, s := range blockingStragglers(r.Stragglers) {
-		if m.shouldSkip(s) {
-			request.LeaveBehind = append(request.LeaveBehind, s.Machine)
-		}
-	}
-
-	if len(request.LeaveBehind) == 0 {
-		return
-	}
-
-	// Stop asking only if the plane refuses. After any other failure, the next call tries again.
-	if _, err := m.client.UpdateRotation(ctx, r.Kind, request); err != nil && fault.Of(err).ExitStatus == fault.Refused {
-		m.planeRefusedSkip = true
-		m.call.Notef("fleet: warning: cannot skip the offline machines: %s", err)
-	}
+	quiet := silenceIfQuiet(c, opts.quiet)
+	deps := factory.RotationDeps(quiet, plane, client, "")
+	deps.Warnings = c
+	_, err = opts.runAndPrint(ctx, quiet.Call, deps, req)
+	return err
 }

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/rotation"
 	"fleet.example/fleet/core/workstation/staleimages"
 )
 
@@ -29,19 +30,19 @@ func warnOfOutdatedJoinFiles(
 	files, err := staleimages.FindJoinFiles(ctx, factory.TeamDeps(c, plane, ""), client)
 	// Do not warn if the plane is unreachable or needs a login, because the rotation itself will report that.
 	if f := fault.Of(err); f != nil && f.ExitStatus != fault.Unreachable && f.ExitStatus != fault.NeedPerson && ctx.Err() == nil {
-		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialDisplayName(kind), err)
+		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", rotation.DisplayName(kind), err)
 	}
 
 	ended := files.WouldBeOutdatedBy(kind)
 	if len(ended.Images) > 0 {
 		c.Notef(
 			"fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",
-			materialDisplayName(kind), fanout.FoldedNamesWithCount(ended.Images))
+			rotation.DisplayName(kind), fanout.FoldedNamesWithCount(ended.Images))
 	}
 
 	if len(ended.Admissions) > 0 {
 		c.Notef("fleet: warning: these unused admissions contain the current %s, and will stop working: %s\nafter the rotation, admit these machines again with --replace, which keeps their labels",
-			materialDisplayName(kind), fanout.FoldedNamesWithCount(ended.Admissions))
+			rotation.DisplayName(kind), fanout.FoldedNamesWithCount(ended.Admissions))
 	}
 
 	return files

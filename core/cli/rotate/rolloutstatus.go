@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/rotation"
 )
 
 func showRotation(c *command.Call, r wire.MaterialRotation) error {
@@ -87,7 +88,7 @@ func describeRotationStep(r wire.MaterialRotation) string {
 
 func showStragglers(w *command.Text, heading string, all []wire.RotationStraggler) {
 	for _, s := range all {
-		w.Printf("%s: %s", heading, stragglerName(s))
+		w.Printf("%s: %s", heading, rotation.StragglerName(s))
 		if s.Machine != "" {
 			w.Printf("  %s  %s  version %d", s.Machine, s.Presence, s.Version)
 		}
@@ -103,46 +104,4 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 		}
 		w.Println()
 	}
-}
-
-// blockingStragglers returns the stragglers that block the rotation: all except those skipped with --leave.
-func blockingStragglers(all []wire.RotationStraggler) (blocking []wire.RotationStraggler) {
-	for _, s := range all {
-		if !s.LeftBehind {
-			blocking = append(blocking, s)
-		}
-	}
-	return blocking
-}
-
-const maxNames = 10
-
-// stragglerNames lists up to maxNames stragglers on one line.
-func stragglerNames(all []wire.RotationStraggler) string {
-	var words []string
-	for _, s := range all[:min(len(all), maxNames)] {
-		words = append(words, stragglerName(s))
-	}
-	if more := len(all) - len(words); more > 0 {
-		words = append(words, fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(words, ", ")
-}
-
-func stragglerName(s wire.RotationStraggler) string {
-	if s.Endpoint != "" {
-		return "unknown callers of " + phrase.Sanitize(s.Endpoint)
-	}
-	return phrase.MachineNameOrID(s.Name, s.Machine)
-}
-
-// materialDisplayName returns the display name of a shared setting, such as "gate token".
-func materialDisplayName(kind string) string {
-	switch kind {
-	case wire.MaterialGate:
-		return "gate token"
-	case wire.MaterialURL:
-		return "URL"
-	}
-	return "root certificate"
 }

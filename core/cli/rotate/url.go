@@ -61,13 +61,13 @@ func runURL(ctx context.Context, c *factory.Call, opts signedRotationOptions) er
 	location, _ := c.Factory.DepotLocation() // commands that need the depot report the error
 
 	quiet := silenceIfQuiet(c, opts.quiet)
-	mover := &signedRotator{material: wire.MaterialURL, newURLOrRoot: url, opts: opts, call: quiet, plane: plane, client: client}
-	if err := runMaterialRotation(ctx, quiet.Call, client, mover, opts.rolloutOptions); err != nil {
+	outcome, err := opts.run(ctx, quiet, plane, client, wire.MaterialURL, url)
+	if err != nil {
 		return err
 	}
 
-	autobackup.CopyAfterRotation(ctx, quiet, cmp.Or(mover.movedToURL, formerURL))
-	if moved := depotURLAfterMove(location, formerURL, mover.movedToURL); moved != "" {
+	autobackup.CopyAfterRotation(ctx, quiet, cmp.Or(outcome.MovedToURL, formerURL))
+	if moved := depotURLAfterMove(location, formerURL, outcome.MovedToURL); moved != "" {
 		c.Notef("the depot is still at %s; before you retire that name, move the depot too:", location.URL)
 		c.Notef("  1. on the server: %s", command.Quote("sudo", "planed", "setup", "--depot-url", moved))
 		c.Notef("     (if you run depotd yourself, change its --url instead)")

@@ -1,87 +1,33 @@
-package rotate
+package rotation
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/invocation/factory"
-	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// signedRotationOptions are the options of fleet rotate url and fleet rotate ca.
-type signedRotationOptions struct {
-	rolloutOptions
-	newURLOrRoot       string
-	confirmedPlaneURLs []string
-	signKeyFile        string
-}
-
-func (o *signedRotationOptions) flags(toUsage string) command.Flags {
-	return command.Flags{
-		command.String(&o.newURLOrRoot, "to", "", toUsage).TrackSet(&o.toFlagSet),
-		command.Strings(&o.confirmedPlaneURLs, "also", "confirm that `URL` also belongs to this plane; may be given more than once"),
-		command.String(&o.signKeyFile, "key", "", keyring.FlagUsage+" (default: your login key)"),
-	}.With(o.rolloutOptions.flags()...)
-}
-
-// check validates everything except the value of --to.
-func (o signedRotationOptions) check(c *command.Call, kind string) error {
-	if err := o.rolloutOptions.check(c, kind); err != nil {
-		return err
-	}
-	if _, err := o.parseConfirmedURLs(); err != nil {
-		return err
-	}
-	if o.signKeyFile == "" {
-		return nil
-	}
-
-	if _, err := os.Stat(o.signKeyFile); err != nil {
-		return fmt.Errorf("cannot read the key: %w", err)
-	}
-
-	return nil
-}
-
-// parseConfirmedURLs returns the normalized URLs from the --also flags.
-func (o signedRotationOptions) parseConfirmedURLs() (urls []string, err error) {
-	for _, text := range o.confirmedPlaneURLs {
-		u, err := wire.NormalizePlaneURL(text)
-		if err != nil {
-			return nil, fault.Usagef("--also: %s", err)
-		}
-		urls = append(urls, u)
-	}
-	return urls, nil
-}
-
 // signedRotator rotates the plane's URL or root certificate. Both changes need a user's signature.
 type signedRotator struct {
+	Deps
+	request      Request
 	material     string // wire.MaterialURL or wire.MaterialTrust
 	newURLOrRoot string // the new URL or root certificate
-	opts         signedRotationOptions
-	call         *factory.Call
-	plane        *localstate.Plane
-	client       *planeclient.Client
 
 	signedStatement    *wire.MaterialStatement // the statement that this command has signed, if any
 	movedToURL         string                  // the confirmed URL, once the rotation is done
 	newURLClient       *planeclient.Client     // client for the new URL
 	lastPrintedProblem string                  // the last problem with the new URL that was printed
 }
-
-func (s *signedRotator) materialKind() string { return s.material }
 
 // prepareStart signs the new URL or root certificate, unless a rotation to that value is already running.
 func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error) {
@@ -99,20 +45,20 @@ func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation,
 
 	if r.State == wire.RotationRunning {
 		if r.RollingBack || !matchesURLOrRoot(s.material, r.ToValue, s.newURLOrRoot) {
-			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", materialDisplayName(s.material)).
+			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", DisplayName(s.material)).
 				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateSubcommand(s.material))
 		}
 		if s.material == wire.MaterialURL { // the user typed this URL, so remember it for a later --resume
-			return true, s.plane.RecordURLs(ctx, s.newURLOrRoot)
+			return true, s.Plane.RecordURLs(ctx, s.newURLOrRoot)
 		}
 		return true, nil
 	}
 
 	if matchesURLOrRoot(s.material, r.Value, s.newURLOrRoot) {
 		if r.State == wire.RotationDone && s.isBehind() { // nobody watched the rotation finish, so do its last step now
-			return true, s.plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangePlane})
+			return true, s.Plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangePlane})
 		}
-		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane already has this %s", materialDisplayName(s.material))
+		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane already has this %s", DisplayName(s.material))
 	}
 
 	return false, s.signStatement(ctx, r, s.newURLOrRoot, req)
@@ -120,7 +66,7 @@ func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation,
 
 // isBehind reports whether this workstation or the team's directory lacks the value that the user has typed.
 func (s *signedRotator) isBehind() bool {
-	p := s.plane
+	p := s.Plane
 	if strings.TrimSpace(p.CurrentMaterial(s.material)) != strings.TrimSpace(s.newURLOrRoot) {
 		return true
 	}
@@ -143,9 +89,9 @@ func (s *signedRotator) recordIfPending(ctx context.Context, r wire.MaterialRota
 	case s.newURLOrRoot == "": // --resume leaves the record as it is
 		return nil
 	default:
-		pending = localstate.PendingRotation{From: s.plane.CurrentMaterial(s.material), To: s.newURLOrRoot, BegunAt: time.Now()}
+		pending = localstate.PendingRotation{From: s.Plane.CurrentMaterial(s.material), To: s.newURLOrRoot, BegunAt: time.Now()}
 	}
-	return s.plane.SetPendingRotation(ctx, s.material, pending)
+	return s.Plane.SetPendingRotation(ctx, s.material, pending)
 }
 
 // updateLocalTrust implements rotator. It stores a new URL or root only after the plane has accepted it, because fleet passes the
@@ -155,7 +101,7 @@ func (s *signedRotator) recordIfPending(ctx context.Context, r wire.MaterialRota
 // says which one remains, but it can only choose among those that fleet already trusts.
 func (s *signedRotator) updateLocalTrust(ctx context.Context, r wire.MaterialRotation) error {
 	if s.signedStatement != nil {
-		if err := s.plane.RecordURLs(ctx, s.signedStatement.NewURL, s.signedStatement.PlaneURLs...); err != nil {
+		if err := s.Plane.RecordURLs(ctx, s.signedStatement.NewURL, s.signedStatement.PlaneURLs...); err != nil {
 			return err
 		}
 	}
@@ -163,13 +109,13 @@ func (s *signedRotator) updateLocalTrust(ctx context.Context, r wire.MaterialRot
 	if s.material != wire.MaterialTrust {
 		return s.recordIfPending(ctx, r)
 	}
-	if err := s.updateTrustedRoots(ctx, s.plane, r); err != nil {
+	if err := s.updateTrustedRoots(ctx, s.Plane, r); err != nil {
 		return err
 	}
 	if err := s.recordIfPending(ctx, r); err != nil {
 		return err
 	}
-	if moved := s.plane.StateAtNewURL(s.call.Factory.Dirs); moved != nil { // fleet rotate url has finished meanwhile
+	if moved := s.Plane.StateAtNewURL(s.Dirs); moved != nil { // fleet rotate url has finished meanwhile
 		return s.updateTrustedRoots(ctx, moved, r)
 	}
 
@@ -202,14 +148,14 @@ func (s *signedRotator) switchToOrFromSystemRoots(ctx context.Context, plane *lo
 	case s.newURLOrRoot != "" && matchesURLOrRoot(s.material, r.Value, s.newURLOrRoot):
 		return plane.SetRoots(ctx, s.newURLOrRoot)
 	default:
-		s.call.Notef("the root that this workstation trusts is unchanged; to update it, run fleet login %s with the new --ca-pin", plane.URL())
+		s.Notef("the root that this workstation trusts is unchanged; to update it, run fleet login %s with the new --ca-pin", plane.URL())
 	}
 	return nil
 }
 
 // checkPublicCertificate returns an error unless the roots of this workstation's system verify the plane.
 func (s *signedRotator) checkPublicCertificate(ctx context.Context) error {
-	client, err := s.call.Factory.AnonymousClient(s.plane.URL(), planeclient.SystemRoots)
+	client, err := s.AnonymousClient(s.Plane.URL(), planeclient.SystemRoots)
 	if err != nil {
 		return err
 	}
@@ -224,13 +170,13 @@ func (s *signedRotator) checkPublicCertificate(ctx context.Context) error {
 
 // loadNewRoot returns the root that --to names as PEM, or wire.SystemRoots.
 func (s *signedRotator) loadNewRoot(ctx context.Context) (string, error) {
-	to := s.opts.newURLOrRoot
+	to := s.request.To
 	if to == wire.SystemRoots {
 		return to, s.checkPublicCertificate(ctx)
 	}
 
 	if strings.HasPrefix(to, "sha256:") {
-		root, err := planeclient.FetchPinnedRoot(ctx, s.plane.URL(), to)
+		root, err := planeclient.FetchPinnedRoot(ctx, s.Plane.URL(), to)
 		var f *fault.Error
 		if errors.As(err, &f) && f.Code == "plane_pin_mismatch" {
 			return "", fault.New(fault.Refused, "plane_pin_mismatch", "the plane does not present a root with the pin %s", to).
@@ -259,20 +205,20 @@ func (s *signedRotator) prepareAbort(ctx context.Context, current fetchRotation,
 	// The plane reports the old value, and a compromised plane could substitute a different host or root.
 	// fleet therefore signs only a value that it already trusts.
 	if s.material == wire.MaterialURL {
-		if r.FromValue != s.plane.URL() {
+		if r.FromValue != s.Plane.URL() {
 			return fault.New(fault.Refused, wire.CodeConflict,
-				"cannot abort: the plane reports %s as its previous URL, but fleet uses %s", phrase.Sanitize(r.FromValue), s.plane.URL()).
-				WithHint("if that URL belongs to your plane, log in with fleet login %s, and run this command again", command.Quote(r.FromValue))
+				"cannot abort: the plane reports %s as its previous URL, but fleet uses %s", phrase.Sanitize(r.FromValue), s.Plane.URL()).
+				WithHint("if that URL belongs to your plane, log in with fleet login %s, and run this command again", printable.ShellCommand(r.FromValue))
 		}
 		return s.signStatement(ctx, r, r.FromValue, req)
 	}
 
-	if r.FromValue == wire.SystemRoots && s.plane.RootsPEM() == wire.SystemRoots {
+	if r.FromValue == wire.SystemRoots && s.Plane.RootsPEM() == wire.SystemRoots {
 		return s.signStatement(ctx, r, r.FromValue, req)
 	}
 
 	root, err := planeclient.ParseSingleRoot([]byte(r.FromValue))
-	if err != nil || !planeclient.HasRoot(s.plane.RootsPEM(), root) {
+	if err != nil || !planeclient.HasRoot(s.Plane.RootsPEM(), root) {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: fleet does not know the plane's previous root certificate")
 	}
 
@@ -288,26 +234,26 @@ func (s *signedRotator) onPoll(ctx context.Context, r wire.MaterialRotation) {
 	}
 
 	switch {
-	case r.State == wire.RotationDone && r.Value != s.plane.URL():
+	case r.State == wire.RotationDone && r.Value != s.Plane.URL():
 		if !s.isConfirmedNewURL(r.Value) {
-			s.call.Notef("the plane reports %s as its new URL; if that URL belongs to your plane, log in with fleet login %s", r.Value, command.Quote(r.Value))
+			s.Notef("the plane reports %s as its new URL; if that URL belongs to your plane, log in with fleet login %s", r.Value, printable.ShellCommand(r.Value))
 			return
 		}
 		s.movedToURL = r.Value
-		if err := s.plane.MoveToURL(ctx, s.call.Factory.Dirs, r.Value); err != nil {
-			s.call.Notef("the plane is now at %s; log in there, because fleet could not switch automatically: %s", r.Value, err)
+		if err := s.Plane.MoveToURL(ctx, s.Dirs, r.Value); err != nil {
+			s.Notef("the plane is now at %s; log in there, because fleet could not switch automatically: %s", r.Value, err)
 			return
 		}
-		s.call.Notef("fleet now uses the plane at %s", r.Value)
+		s.Notef("fleet now uses the plane at %s", r.Value)
 	case r.State == wire.RotationRunning && r.Step == wire.StepWiden && !r.RollingBack:
 		problem := ""
 		if !s.isConfirmedNewURL(r.ToValue) {
-			problem = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
+			problem = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + printable.ShellCommand(r.ToValue)
 		} else if err := s.checkReachable(ctx, r.ToValue); err != nil && ctx.Err() == nil {
 			problem = err.Error()
 		}
 		if problem != "" && problem != s.lastPrintedProblem {
-			s.call.Notef("the rotation is waiting until this workstation can reach the plane at %s: %s", r.ToValue, problem)
+			s.Notef("the rotation is waiting until this workstation can reach the plane at %s: %s", r.ToValue, problem)
 		}
 		s.lastPrintedProblem = problem
 	}
@@ -318,14 +264,14 @@ func (s *signedRotator) isConfirmedNewURL(url string) bool {
 	if s.newURLOrRoot != "" {
 		return url == s.newURLOrRoot
 	}
-	u, err := s.plane.URLs()
+	u, err := s.Plane.URLs()
 	return err == nil && u.RotatingTo != "" && url == u.RotatingTo
 }
 
 // checkReachable checks that the plane answers at another URL.
 func (s *signedRotator) checkReachable(ctx context.Context, url string) error {
 	if s.newURLClient == nil {
-		client, err := s.client.WithURL(url)
+		client, err := s.Client.WithURL(url)
 		if err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-package rotate
+package rotation
 
 import (
 	"context"
@@ -8,9 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 )
@@ -50,7 +48,7 @@ func (s *signedRotator) signStatement(ctx context.Context, r wire.MaterialRotati
 		return err
 	}
 
-	signature, err := keyring.SignPlaneStatement(s.call.Call, s.plane, s.opts.signKeyFile, b)
+	signature, err := s.SignStatement(b)
 	if f := fault.Of(err); f != nil {
 		return fault.New(f.ExitStatus, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
 	}
@@ -63,8 +61,8 @@ func (s *signedRotator) signStatement(ctx context.Context, r wire.MaterialRotati
 
 // checkPlaneSuppliedFields validates the two statement fields that the plane supplied: the version and the URLs.
 func (s *signedRotator) checkPlaneSuppliedFields(st *wire.MaterialStatement, now time.Time) error {
-	if !slices.Contains(st.PlaneURLs, s.plane.URL()) {
-		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
+	if !slices.Contains(st.PlaneURLs, s.Plane.URL()) {
+		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.Plane.URL())
 	}
 
 	if most := wire.MaxStatementVersion(now); st.Version > most {
@@ -73,29 +71,22 @@ func (s *signedRotator) checkPlaneSuppliedFields(st *wire.MaterialStatement, now
 			WithHint("check this workstation's clock, and try again in a minute; if the error persists, the plane may be compromised")
 	}
 
-	known, err := s.plane.URLs()
-	if err != nil {
-		return err
-	}
-
-	confirmed, err := s.opts.parseConfirmedURLs()
+	known, err := s.Plane.URLs()
 	if err != nil {
 		return err
 	}
 
 	var unknown []string
-	var also []command.RerunChange
 	for _, u := range st.PlaneURLs {
-		if !slices.Contains(known.Known, u) && !slices.Contains(confirmed, u) && u != st.NewURL {
+		if !slices.Contains(known.Known, u) && !slices.Contains(s.request.ConfirmedPlaneURLs, u) && u != st.NewURL {
 			unknown = append(unknown, u)
-			also = append(also, command.WithExtraFlagValue("also", u))
 		}
 	}
 
 	if len(unknown) > 0 {
 		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s",
 			phrase.Sanitize(strings.Join(unknown, ", "))).
-			WithHint("if they all belong to your plane, run %s", s.call.RerunCommand(also...))
+			WithHint("if they all belong to your plane, run %s", s.CommandConfirming(unknown))
 	}
 
 	return nil

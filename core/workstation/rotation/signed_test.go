@@ -1,4 +1,4 @@
-package rotate
+package rotation
 
 import (
 	"encoding/pem"
@@ -30,7 +30,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 		wire.MaterialURL:   "https://elsewhere.example",
 		wire.MaterialTrust: strings.Repeat(known.RootsPEM()+"\n", 2),
 	} {
-		s := &signedRotator{material: material, plane: known}
+		s := &signedRotator{material: material, Plane: known}
 		var req wire.RotationRequest
 		err := s.prepareAbort(t.Context(), func() (wire.MaterialRotation, error) {
 			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, NextVersion: 3, PlaneURLs: []string{known.URL()}}, nil
