@@ -249,7 +249,9 @@ func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces str
 // having a removed author.
 func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c := r.call
-	removal := &removeOptions{MemberName: r.Member, Fingerprint: r.OldFingerprint}
+	removal := &removal{MemberName: r.Member, Fingerprint: r.OldFingerprint}
+	defer func() { removal.followUps.Print(c) }()
+
 	if !r.plane.Team().MemberList.IsFormerKey(r.OldFingerprint) { // if the key is already removed, it may have been stolen, so do not keep its work
 		releasecmd.RecordVersionVerdicts(ctx, c, "", r.OldFingerprint)
 		if _, err := removal.adoptGoodVersions(ctx, c, []string{r.OldFingerprint}); err != nil {
@@ -305,7 +307,7 @@ func (r *keyReplacement) cancelOldKeyOrders(ctx context.Context) error {
 // removeFromList removes the old key from the member list. It then adds this workstation again, because the old key may
 // have signed its entry.
 func (r *keyReplacement) removeFromList(ctx context.Context, removal team.Removal) error {
-	if err := removal.RemoveFromList(ctx, r.quietTeamDeps(), nil); err != nil {
+	if err := removal.RemoveFromList(ctx, r.quietTeamDeps()); err != nil {
 		return err
 	}
 	if err := team.AddThisWorkstation(ctx, r.quietTeamDeps()); err != nil {

@@ -22,7 +22,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := &removeOptions{MemberName: "ira"}
+				r := &removal{MemberName: "ira"}
 				r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "awake"})
 				start := time.Now()
 				staleAccess, err := r.pollStaleAccess(t.Context(), func() (team.StaleAccess, error) {
@@ -45,7 +45,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 }
 
 func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
-	r := new(removeOptions)
+	r := new(removal)
 	r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "synced"})
 	for machine, want := range map[string]bool{"synced": true, "failed": false} {
 		staleAccess := team.StaleAccess{FormerKeys: []team.LingeringKey{{MachinesWithSSHLogins: []string{machine}}}}

@@ -22,7 +22,7 @@ import (
 // revokePlaneAccess revokes the member's access at the plane. It locks the member's user, or removes just the removed keys
 // and any keys that they added. When a whole member is removed, it also revokes a job's token, an open invitation and
 // unused admissions.
-func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
+func (r *removal) revokePlaneAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
@@ -55,7 +55,7 @@ func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, 
 
 // revokeJobToken revokes the token that a colleague created for a removed job and named after it. It leaves a token that
 // is named after a full member, because that token may serve another purpose; findStaleAccess reports it instead.
-func (r *removeOptions) revokeJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
+func (r *removal) revokeJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
 	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.lockedUsers, p.Name) && p.Role == wire.RoleLimited }
 	hasToken := func(p wire.Person) bool {
 		return !slices.Contains(r.lockedUsers, p.Name) && slices.Contains(p.TokenNames, r.MemberName)
@@ -68,7 +68,7 @@ func (r *removeOptions) revokeJobToken(ctx context.Context, c *command.Call, cli
 
 // revokeInvitationAndToken handles a member who never logged in. It revokes the invitation and the token that have the member's
 // name.
-func (r *removeOptions) revokeInvitationAndToken(ctx context.Context, c *command.Call, client *planeclient.Client, invitations []wire.Invitation) error {
+func (r *removal) revokeInvitationAndToken(ctx context.Context, c *command.Call, client *planeclient.Client, invitations []wire.Invitation) error {
 	isInvited := slices.ContainsFunc(invitations, func(i wire.Invitation) bool { return i.Name == r.MemberName })
 	if isInvited {
 		if _, err := client.RemovePerson(ctx, r.MemberName); err != nil {
@@ -82,7 +82,9 @@ func (r *removeOptions) revokeInvitationAndToken(ctx context.Context, c *command
 		return err
 	}
 	if !isInvited {
-		r.withTodoOutput(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.MemberName)
+		r.followUps.Add(team.FollowUpf(team.AccessRemains,
+			"the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too", r.MemberName).
+			WithCommand("fleet token ls"))
 	}
 
 	return nil
@@ -90,7 +92,7 @@ func (r *removeOptions) revokeInvitationAndToken(ctx context.Context, c *command
 
 // lockPlaneUser locks a user at the plane, which revokes their logins, tokens and waiting orders. It then deletes their
 // unused admissions.
-func (r *removeOptions) lockPlaneUser(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
+func (r *removal) lockPlaneUser(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	did, err := client.LockPerson(ctx, person.Name)
 	if err != nil {
 		return fault.Of(err).WithSteps(remedy.Remove("as an owner of the plane, run", "person", "lock", person.Name).
@@ -111,7 +113,7 @@ func (r *removeOptions) lockPlaneUser(ctx context.Context, c *command.Call, p *l
 
 // removePlaneKeys deletes the removed keys from a plane user who is not being locked, and reports the access that this user
 // still has.
-func (r *removeOptions) removePlaneKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
+func (r *removal) removePlaneKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	former := r.AlreadyRemovedKeys(p.Team())
 	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.IsRevokedWith(p.Team(), key, former...) })
 	for _, key := range keys {
@@ -122,19 +124,21 @@ func (r *removeOptions) removePlaneKeys(ctx context.Context, c *command.Call, p 
 	}
 
 	if len(keys) > 0 && len(person.TokenNames) > 0 {
-		r.withTodoOutput(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.TokenNames, ", "))
+		r.followUps.Add(team.FollowUpf(team.AccessRemains, "%s still has these tokens, which fleet token rm revokes: %s",
+			person.Name, strings.Join(person.TokenNames, ", ")))
 	}
 	if !team.MayBeDepartedMember(p.Team(), r.MemberName, person) {
 		return nil
 	}
 
 	r.hasAmbiguousUser = true
-	r.withTodoOutput(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
-		person.Name, r.MemberName, command.Quote(person.Name))
+	task := team.FollowUpf(team.AccessRemains, "the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run",
+		person.Name, r.MemberName).WithCommand(command.Quote("fleet", "person", "lock", person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
-		r.withTodoOutput(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
+		task = task.WithDetails("otherwise: fleet team sync --keep " + command.Quote(person.Keys[0].Fingerprint))
 	}
 
+	r.followUps.Add(task)
 	return nil
 }
 
@@ -149,7 +153,7 @@ func revokeToken(ctx context.Context, c *command.Call, client *planeclient.Clien
 
 // deleteUnusedAdmissions deletes the user's machines that were admitted but have not joined. Lock the user first, so that
 // they cannot admit more.
-func (r *removeOptions) deleteUnusedAdmissions(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person string) error {
+func (r *removal) deleteUnusedAdmissions(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person string) error {
 	var unused []wire.Machine
 	_, err := client.EachMachine(ctx, wire.MachineFilter{Owner: person, Presence: wire.Never}, func(m wire.Machine, _ int) error {
 		if m.Admission != nil {
@@ -184,7 +188,7 @@ func (r *removeOptions) deleteUnusedAdmissions(ctx context.Context, c *command.C
 
 // resetPlaneLabels resets labels at the plane after --since discarded label changes from the team's entries. "before"
 // holds the entries from before the removal.
-func (r *removeOptions) resetPlaneLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
+func (r *removal) resetPlaneLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
 	_, client, connectErr := c.Factory.ConnectPlane()
 	restored := r.newMachineNotePrinter(c.Call, "restored the previous labels of %s at the plane")
 	defer restored.flush()
@@ -205,7 +209,8 @@ func (r *removeOptions) resetPlaneLabels(ctx context.Context, c *factory.Call, p
 			continue
 		}
 
-		r.withTodoOutput(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.MachineName, dropped.AcceptEntryCommand())
+		r.followUps.Add(team.FollowUpf(team.Broken, "warning: the plane may still have the dropped labels of %s; run", dropped.MachineName).
+			WithCommand(dropped.AcceptEntryCommand()))
 		if fault.Of(err).ExitStatus == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}
@@ -220,11 +225,11 @@ const reportPollDelay = 500 * time.Millisecond
 
 // findStaleAccessAfterSync returns where the removed keys are still accepted. Machines report their signers a few seconds after a
 // change, so it first waits for reports from those that just received the member list.
-func (r *removeOptions) findStaleAccessAfterSync(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.StaleAccess, error) {
+func (r *removal) findStaleAccessAfterSync(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.StaleAccess, error) {
 	return r.pollStaleAccess(ctx, func() (team.StaleAccess, error) { return findStaleAccess(ctx, c, p) })
 }
 
-func (r *removeOptions) pollStaleAccess(ctx context.Context, find func() (team.StaleAccess, error)) (team.StaleAccess, error) {
+func (r *removal) pollStaleAccess(ctx context.Context, find func() (team.StaleAccess, error)) (team.StaleAccess, error) {
 	end := time.Now().Add(signerReportsTimeout)
 	for {
 		staleAccess, err := find()
@@ -242,7 +247,7 @@ func (r *removeOptions) pollStaleAccess(ctx context.Context, find func() (team.S
 //
 // That includes a key that is still in authorized_keys. The agent reports the new list before the order edits that
 // file, and the sync would have failed if the key had stayed.
-func (r *removeOptions) expectsSignerReport(staleAccess team.StaleAccess) bool {
+func (r *removal) expectsSignerReport(staleAccess team.StaleAccess) bool {
 	canConfirm := func(machine string) bool {
 		return r.Sync.wasDelivered(machine) && !slices.Contains(staleAccess.OlderAgentMachines, machine)
 	}

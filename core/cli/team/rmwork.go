@@ -28,29 +28,30 @@ type authoredWork struct {
 	waitingOrders, runningOrders []wire.OrderRecord
 }
 
-// cancelAuthoredOrders cancels the waiting orders with work that these keys have written, even if another key has signed the order.
-// It returns the work that it has found, also after an error.
-func (r *removeOptions) cancelAuthoredOrders(ctx context.Context, c *factory.Call, keys []string) (work authoredWork, err error) {
+// cancelAuthoredOrders cancels the waiting orders with work that the removed keys have written, even if another key has signed the
+// order. It sets r.work, also after an error.
+func (r *removal) cancelAuthoredOrders(ctx context.Context, c *factory.Call) error {
 	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrderOptions.SignKeyFile)
 	if err != nil {
-		return work, err
+		return err
 	}
 	defer client.Close()
 
-	ordersErr := work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, r.lockedUsers)
-	versionsErr := work.findVersions(ctx, client, keys)
+	work := &r.work
+	ordersErr := work.findOrders(ctx, client, client.TeamRecords(client.Depot), r.removedKeys, r.lockedUsers)
+	versionsErr := work.findVersions(ctx, client, r.removedKeys)
 	cancelErr := work.cancelWaiting(ctx, client)
-	if r.isBrief() {
-		r.printBriefWorkSummary(c.Call, work)
+	if r.isBrief {
+		r.printBriefWorkSummary(c.Call)
 	} else {
 		work.printSummary(c.Call, r.MemberName)
 	}
 
 	if len(work.releaseVersions)+len(work.waitingOrders) > 0 {
-		err = warnOfOlderAgents(ctx, r.withTodoOutput(c.Call), client)
+		err = r.noteOlderAgents(ctx, client)
 	}
 
-	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
+	return errors.Join(ordersErr, versionsErr, cancelErr, err)
 }
 
 // findOrders finds the unfinished orders whose command one of "keys" wrote, according to the team's records. An
@@ -145,18 +146,20 @@ func (w authoredWork) printSummary(c *command.Call, name string) {
 	}
 }
 
-func warnOfOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Client) error {
+func (r *removal) noteOlderAgents(ctx context.Context, client *batchcmd.Client) error {
 	older, err := team.MachinesLackingFeature(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
-		c.Notef("these agents are too old to stop a removed author's work; run: fleet update --or-order %s", command.Quote(nameset.FoldIntoRanges(names)...))
+		r.followUps.Add(team.FollowUpf(team.AccessRemains, "these agents are too old to stop a removed author's work; run").
+			WithCommand("fleet update --or-order " + command.Quote(nameset.FoldIntoRanges(names)...)))
 	}
 	return err
 }
 
 // offerToAdoptVersions re-signs the removed member's good release versions with the administrator as their author, if she passed
 // --keep-releases or agrees at a prompt.
-func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Call, work authoredWork, keys []string) (err error) {
+func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Call) (err error) {
+	work := r.work
 	var good []string
 	for _, v := range work.releaseVersions {
 		if v.Good {
@@ -174,7 +177,7 @@ func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Cal
 
 	held := work.releaseVersions
 	if keep {
-		if held, err = r.adoptGoodVersions(ctx, c, keys); err != nil {
+		if held, err = r.adoptGoodVersions(ctx, c, r.removedKeys); err != nil {
 			return err
 		}
 	}
@@ -188,21 +191,25 @@ func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Cal
 		}
 	}
 
-	releases = slices.Compact(releases)
-	if r.isBrief() {
-		r.printBriefHeldReleases(c.Call, releases)
-		return nil
+	if len(releases) > 0 {
+		r.followUps.Add(r.heldReleasesFollowUp(slices.Compact(releases)))
 	}
-
-	for _, name := range releases {
-		if r.Distrust {
-			c.Notef("publish a new version of %s for all its machines with fleet run, and use new secrets, because an attacker may know the old ones", name)
-		} else {
-			printKeepReleaseHint(c.Call, name, r.MemberName)
-		}
-	}
-
 	return nil
+}
+
+// heldReleasesFollowUp says how to resume the releases that are held because the removed member wrote them.
+func (r *removal) heldReleasesFollowUp(releases []string) team.FollowUp {
+	names := strings.Join(releases, ", ")
+	if r.Distrust {
+		return team.FollowUpf(team.Broken,
+			"Publish a new version of %s for all machines with fleet run. Use new secrets, because an attacker may know the old ones.", names)
+	}
+
+	task := team.FollowUpf(team.Broken, "Publish a new version of %s, or if you trust %s's work, run:", names, r.MemberName)
+	for _, name := range releases {
+		task = task.WithDetails("fleet release keep " + name)
+	}
+	return task
 }
 
 func printKeepReleaseHint(c *command.Call, release, author string) {
@@ -210,7 +217,7 @@ func printKeepReleaseHint(c *command.Call, release, author string) {
 }
 
 // adoptGoodVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.
-func (r *removeOptions) adoptGoodVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.KeyDependency, error) {
+func (r *removal) adoptGoodVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.KeyDependency, error) {
 	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrderOptions.SignKeyFile)
 	if err != nil {
 		return nil, err

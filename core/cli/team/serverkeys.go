@@ -2,6 +2,7 @@ package team
 
 import (
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -17,5 +18,9 @@ func printServerKeysReminder(c *command.Call, name string, isAdded bool) {
 		c.Notef("To restore the server, %s also needs fleet-recovery.key and root.key. fleet does not share them, so use your password manager.", name)
 		return
 	}
-	c.Notef("If %s had the server keys or first.backup: fleet setup USER@HOST --new-keys", name)
+	team.FollowUps{serverKeysFollowUp(name)}.Print(c)
+}
+
+func serverKeysFollowUp(formerAdmin string) team.FollowUp {
+	return team.FollowUpf(team.AccessRemains, "If %s had the server keys or first.backup", formerAdmin).WithCommand("fleet setup USER@HOST --new-keys")
 }

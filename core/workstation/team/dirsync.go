@@ -349,7 +349,7 @@ func (t *Editor) mergeRacedList(ctx context.Context, race *teamdir.ConcurrentLis
 	}
 
 	t.deps.Notef("fleet: %s changed the member list at the same time; the next list merges both changes", colleague)
-	return t.acceptWrittenList(ctx, replaced, true)
+	return t.acceptWrittenList(ctx, replaced)
 }
 
 // CodeForked means that the member list has forked, and a user must merge the branches.

@@ -48,8 +48,8 @@ func TestTeamWithoutChainIsReadOnly(t *testing.T) { // R46
 	before := teamdir.DirStamp(deps.Plane.Team().Dir)
 	for name, err := range map[string]error{
 		"add-key":       AddOwnKey(t.Context(), deps, signerOf("dana")),
-		"rm":            (&Removal{MemberName: "mo"}).RemoveFromList(t.Context(), deps, nil),
-		"rm --distrust": (&Removal{MemberName: "mo", Distrust: true}).RemoveFromList(t.Context(), deps, nil),
+		"rm":            (&Removal{MemberName: "mo"}).RemoveFromList(t.Context(), deps),
+		"rm --distrust": (&Removal{MemberName: "mo", Distrust: true}).RemoveFromList(t.Context(), deps),
 		"save":          SavePendingChanges(t.Context(), deps),
 		"save --all":    RestoreAcceptedFiles(t.Context(), deps),
 	} {

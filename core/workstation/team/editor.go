@@ -202,11 +202,19 @@ func (t *Editor) Close() {
 // ReplaceList writes the next member list. Machine entries that were signed by a removed key would become invalid, so
 // it signs for them with the editor's key ("adopts" them), and tells the user.
 func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List) error {
+	outcome, err := t.replaceList(ctx, list)
+	if err == nil {
+		outcome.FollowUps(&t.Accepted.View, t.signingMember.Name).Print(t.deps)
+	}
+	return err
+}
+
+func (t *Editor) replaceList(ctx context.Context, list teamdir.List) (ListChangeOutcome, error) {
 	replaced, err := t.Writer.ReplaceList(list.Roster, true)
 	if err != nil {
-		return wrapListError(err)
+		return ListChangeOutcome{}, wrapListError(err)
 	}
-	return t.acceptWrittenList(ctx, replaced, true)
+	return t.acceptListChange(ctx, replaced, true)
 }
 
 func wrapListError(err error) error {
@@ -223,42 +231,52 @@ func wrapListError(err error) error {
 	return err
 }
 
-// acceptWrittenList accepts the member list that the editor just wrote, and tells the user which entries were adopted or lost
-// their links.
-func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListReplaceResult, trust bool) error {
+// acceptWrittenList accepts a member list that the editor just wrote, and that adopts the entries of the keys that it removes.
+func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListReplaceResult) error {
+	outcome, err := t.acceptListChange(ctx, replaced, true)
+	if err == nil {
+		outcome.FollowUps(&t.Accepted.View, t.signingMember.Name).Print(t.deps)
+	}
+	return err
+}
+
+// acceptListChange accepts the member list that the editor just wrote, and tells the user which entries were adopted. The outcome is
+// empty if Deps.Quiet is set.
+func (t *Editor) acceptListChange(ctx context.Context, replaced teamdir.ListReplaceResult, trust bool) (outcome ListChangeOutcome, err error) {
 	if replaced.SettingsSignerRevoked && !trust { // the stolen key signed the team's settings, so sign the plane's URL from this user's login
 		if err := t.deps.Plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
-			return err
+			return outcome, err
 		}
 	}
 
 	before := t.Accepted.View.MemberList
 	if err := t.reloadAndApplyView(ctx); err != nil {
-		return err
+		return outcome, err
 	}
 
 	if err := checkListTookEffect(&t.Accepted.View, replaced.NewListDigest); err != nil || t.deps.Quiet {
-		return err
+		return outcome, err
 	}
 
 	if trust && len(replaced.AdoptedMachines) > 0 { // with --distrust, they were already listed for review
 		adopted := joinMachineNames(replaced.AdoptedMachines)
-		if t.deps.FollowUpPrinter != nil {
+		if t.deps.IsBrief {
 			adopted = phrase.CountWithNoun(len(replaced.AdoptedMachines), "machine", "machines")
 		}
 		t.deps.Notef("you now vouch for the entries that the key signed: %s", adopted)
 	}
 
-	if len(replaced.UnlinkedMachines) > 0 {
-		dropped := joinMachineNames(replaced.UnlinkedMachines)
-		if t.deps.FollowUpPrinter != nil {
-			dropped = strings.Join(nameset.FoldIntoRanges(machineNames(replaced.UnlinkedMachines)), ", ")
-		}
-		t.deps.followUpPrinter().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
+	outcome.UnlinkedMachines = machineNames(replaced.UnlinkedMachines)
+	if t.deps.IsBrief {
+		outcome.UnlinkedMachines = nameset.FoldIntoRanges(outcome.UnlinkedMachines)
 	}
 
-	printWhoNeedsNewPin(t.deps.followUpPrinter(), &before, &t.Accepted.View, t.signingMember.Name)
-	return nil
+	keys := t.Accepted.View.MemberList.Keys()
+	outcome.RevokedAdminKey = slices.ContainsFunc(before.Keys(), func(was teamlist.Key) bool {
+		now, _ := teamlist.FindKey(keys, was.Fingerprint)
+		return was.Admin && !now.Admin
+	})
+	return outcome, nil
 }
 
 // checkListTookEffect returns an error unless the member list that the editor just wrote has taken effect.
@@ -280,33 +298,6 @@ func machineNames(machines []teamdir.Machine) []string {
 		names[i] = m.DisplayName()
 	}
 	return names
-}
-
-// printWhoNeedsNewPin tells the user who needs the new pin after an administrator's key was removed or demoted. A fresh
-// workstation or job that starts from an older pin still sees that key as an administrator, and would accept a member
-// list forged with it.
-func printWhoNeedsNewPin(s Printer, before *teamdir.List, v *teamdir.View, self string) {
-	keys := v.MemberList.Keys()
-	deposed := func(was teamlist.Key) bool {
-		now, _ := teamlist.FindKey(keys, was.Fingerprint)
-		return was.Admin && !now.Admin
-	}
-	if !slices.ContainsFunc(before.Keys(), deposed) {
-		return
-	}
-
-	s.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.CurrentListPin)
-	for _, person := range v.People {
-		switch {
-		case len(person.ReaderAgeKeys) > 0, person.Name == self:
-		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
-			s.Notef("  %s has an earlier pin in an invitation or in FLEET_TEAM_PIN; for a new invitation: %s", person.Name, InviteCommand(person.Name))
-		case v.Mode().InDepot():
-			s.Notef("  %s has no workstation in the team yet and needs a new invitation: %s", person.Name, InviteCommand(person.Name))
-		default:
-			s.Notef("  %s has no workstation in the team yet: send them the pin for fleet team use --team-pin", person.Name)
-		}
-	}
 }
 
 // AddLists adds member lists that were fetched from a machine or the depot to the directory, skipping invalid ones. The

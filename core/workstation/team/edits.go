@@ -38,17 +38,27 @@ func AddOwnKey(ctx context.Context, deps Deps, key wire.Signer) error {
 	return editor.rereadAfterWrite(ctx, err)
 }
 
-// RemoveFromList writes the member list without the member or key. It does nothing if they were already removed. With
-// Distrust, it first shows what will be discarded, and stops if "agree" returns an error.
-func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() error) error {
+// RemoveFromList is Apply for a command that has no list of tasks. It prints everything, and asks nothing.
+func (r *Removal) RemoveFromList(ctx context.Context, deps Deps) error {
+	outcome, err := r.Apply(ctx, deps, func(review *Review) error {
+		review.Print(deps)
+		return nil
+	})
+	outcome.FollowUps(deps.Plane.Team()).Print(deps)
+	return err
+}
+
+// Apply writes the member list without the member or key. It does nothing if they were already removed. With Distrust, it first
+// passes what will be discarded to "agree", and stops if that returns an error.
+func (r *Removal) Apply(ctx context.Context, deps Deps, agree func(*Review) error) (outcome RemovalOutcome, err error) {
 	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
-		return err
+		return outcome, err
 	}
 	defer editor.Close()
 
 	if err := editor.RequireAdmin(); err != nil {
-		return err
+		return outcome, err
 	}
 
 	list, keys, err := r.NextList(&editor.Accepted.View, time.Now())
@@ -58,23 +68,25 @@ func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() er
 		deps.Notef("fleet: these keys were already removed by an earlier member list, so --distrust has nothing to discard")
 	case len(keys) == 0:
 	case r.Distrust:
-		err = r.confirmAndDistrust(ctx, editor, list.Roster, agree)
+		outcome, err = r.confirmAndDistrust(ctx, editor, list.Roster, agree)
 	default:
-		err = editor.ReplaceList(ctx, list)
+		outcome.ListChangeOutcome, err = editor.replaceList(ctx, list)
 	}
 	if err != nil || len(keys) == 0 {
-		return err
+		return outcome, err
 	}
 
 	switch {
 	case deps.Quiet:
-	case deps.FollowUpPrinter != nil && r.Distrust: // confirmAndDistrust already printed the keys
+	case deps.IsBrief && r.Distrust: // the review has the keys
 		deps.Notef("list %d removes %s of %s", list.SequenceNumber+1, phrase.CountWithNoun(len(keys), "key", "keys"), r.MemberName)
 	default:
 		deps.Notef("list %d removes these keys of %s: %s", list.SequenceNumber+1, r.MemberName, strings.Join(keys, ", "))
 	}
 
-	return nil
+	outcome.member = r.MemberName
+	outcome.signer = editor.signingMember.Name
+	return outcome, nil
 }
 
 // KeepOutsideKeys implements fleet team sync --keep. It records in the member list that these keys, which are not in the team, may

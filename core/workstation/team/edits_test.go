@@ -83,7 +83,7 @@ func adminSession(t *testing.T, member seededKey) Deps {
 }
 
 func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
-	member, agree := newSeededKey(2), func() error { return nil }
+	member := newSeededKey(2)
 	deps := adminSession(t, member)
 	for _, c := range []struct {
 		key  SigningKey
@@ -94,7 +94,7 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 			"sync --keep": KeepOutsideKeys(t.Context(), deps, []string{fp("kept")}),
 			"replace-key": KeyReplacement{Member: "mo", NewKey: signerOf("new")}.AddNewKey(t.Context(), deps),
 			"restored":    ReplaceLostList(t.Context(), deps, Witnesses{}),
-			"rm":          (&Removal{MemberName: "mo"}).RemoveFromList(t.Context(), deps, agree),
+			"rm":          (&Removal{MemberName: "mo"}).RemoveFromList(t.Context(), deps),
 		} {
 			if fault.CodeOf(err) != c.want {
 				t.Errorf("%s: got %v, want code %q", verb, err, c.want)
@@ -102,7 +102,7 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 		}
 
 		// An administrator's upgrade fails later, because the team has no settings.
-		if err := Upgrade(t.Context(), deps, agree); fault.CodeOf(err) != cmp.Or(c.want, "team_invalid") {
+		if err := Upgrade(t.Context(), deps, func() error { return nil }); fault.CodeOf(err) != cmp.Or(c.want, "team_invalid") {
 			t.Errorf("upgrade: got %v", err)
 		}
 	}

@@ -69,7 +69,7 @@ func MergeForkedLists(ctx context.Context, deps Deps, agree func(mutual bool) er
 		return false, wrapListError(err)
 	}
 
-	return true, editor.acceptWrittenList(ctx, replaced, true)
+	return true, editor.acceptWrittenList(ctx, replaced)
 }
 
 // describeKeyChanges describes how the keys of "next" differ from those of "was".

@@ -25,13 +25,11 @@ type SigningKey interface {
 // signing key and a Printer.
 type Deps struct {
 	Printer
-	Quiet bool // only warnings are printed
-	// FollowUpPrinter, if set, receives the follow-up tasks that a new member list leaves for the user, so that the command can
-	// print them together. Setting it also shortens messages that list many machines.
-	FollowUpPrinter Printer
-	Dirs            localstate.Dirs
-	Plane           *localstate.Plane
-	SigningKey      SigningKey
+	Quiet      bool // only warnings are printed
+	IsBrief    bool // shortens messages that list many machines
+	Dirs       localstate.Dirs
+	Plane      *localstate.Plane
+	SigningKey SigningKey
 	// DepotClient returns the command's client for a built-in depot.
 	DepotClient func(depot.Location) *depot.Client
 	// ApplyView updates Plane's links and keys from a newly accepted view. UpdateTeamSettings does the same, and also edits
@@ -47,14 +45,6 @@ type Deps struct {
 	PrefersGit bool
 	// NoKeyBackup turns off the key backup when creating a team.
 	NoKeyBackup bool
-}
-
-// followUpPrinter returns the printer for what the user must still do.
-func (deps Deps) followUpPrinter() Printer {
-	if deps.FollowUpPrinter != nil {
-		return deps.FollowUpPrinter
-	}
-	return deps.Printer
 }
 
 // remindToCommit prints a reminder to commit files, if the team shares its directory through git.

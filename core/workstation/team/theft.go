@@ -63,11 +63,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 		}
 	}
 
-	for _, image := range editor.images() {
-		if image.MadeBy == r.MemberName && !image.Retired && !slices.Contains(theft.Images, image.Name) {
-			theft.Images = append(theft.Images, image.Name)
-		}
-	}
+	theft.Images = r.liveImages(editor)
 	return theft, nil
 }
 

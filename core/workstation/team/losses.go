@@ -1,0 +1,46 @@
+package team
+
+import (
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// Losses is what a revert takes from the team, although it may have been honest work.
+type Losses struct {
+	// RestoreCommands give back the rights that a stolen key removed or restricted.
+	RestoreCommands []string `json:"restore,omitempty"`
+}
+
+// FollowUps returns the tasks that recover the losses from the theft of a member's keys.
+func (l Losses) FollowUps(member string) (tasks FollowUps) {
+	if len(l.RestoreCommands) > 0 {
+		tasks.Add(FollowUpf(Broken, "%s's key removed or restricted these members. To undo that, only if the thief did it, run:", member).
+			WithDetails(l.RestoreCommands...))
+	}
+	return tasks
+}
+
+// restoreCommands returns, for each member, the command that gives the keys their earlier rights. A key's line has its limits.
+func restoreCommands(keys []teamlist.Key) (lines []string) {
+	byMember := map[string][]teamlist.Key{}
+	for _, key := range keys {
+		byMember[key.Comment] = append(byMember[key.Comment], key)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(byMember)) {
+		printKeys := []string{"printf", `%s\n`}
+		for _, key := range byMember[name] {
+			printKeys = append(printKeys, key.SignerFileLine())
+		}
+
+		add := []string{"fleet", "team", "add", name, "--key", "/dev/stdin", "--invite", UnusedInviteFileName(name)}
+		if slices.ContainsFunc(byMember[name], func(key teamlist.Key) bool { return key.Admin }) {
+			add = append(add, "--admin")
+		}
+		lines = append(lines, printable.ShellCommand(printKeys...)+" | "+printable.ShellCommand(add...))
+	}
+	return lines
+}
