@@ -142,7 +142,7 @@ func TestStolenLaptopTakesOneCommand(t *testing.T) { // R63
 		}
 		return nil
 	})
-	if exit != 0 || !strings.Contains(output, "authorized_keys contains support's key") {
+	if exit != 0 || !strings.Contains(output, "\n  support's key SHA256:") {
 		t.Fatalf("got exit code %d, want 0 and a step for the accomplice's key:\n%s", exit, output)
 	}
 

@@ -66,21 +66,5 @@ func revokeJoinTokens(ctx context.Context, c *factory.Call, name string) (ended 
 	if err != nil {
 		return 0, err
 	}
-
-	tokens, err := client.JoinTokens(ctx)
-	if err != nil {
-		return 0, err
-	}
-
-	for _, token := range tokens.Images {
-		if token.ImageName != name {
-			continue
-		}
-		if err := client.RevokeImageToken(ctx, token.TokenDigest); err != nil {
-			return ended, err
-		}
-		ended++
-	}
-
-	return ended, nil
+	return team.RevokeJoinTokens(ctx, client, name)
 }

@@ -99,6 +99,31 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	return printDepot(c, depotDoc{Location: location, Uploads: d.UploadMethod()})
 }
 
+// UseNewPin tests the built-in depot with its new key, and selects it for this workstation and the team. It copies nothing, because
+// the depot still has its data.
+func UseNewPin(ctx context.Context, c *factory.Call, location depot.Location) error {
+	plane, err := c.Factory.Plane()
+	if err != nil {
+		return err
+	}
+
+	key := factory.SigningKey(c, plane, "")
+	defer key.Close()
+
+	d, err := c.Factory.OpenDepot(location)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+
+	if err := testDepot(ctx, c, d, key); err != nil {
+		return localstate.WrapDepotError(err)
+	}
+
+	opts := useOptions{noCopy: true}
+	return opts.switchAndMigrate(ctx, &depotMove{call: c, plane: plane, signingKey: key, to: location})
+}
+
 // switchAndMigrate selects m.to. If that moves the team, it brings the releases along.
 func (opts *useOptions) switchAndMigrate(ctx context.Context, m *depotMove) error {
 	c := m.call

@@ -6,7 +6,6 @@ import (
 	"fleet.example/fleet/core/cli/support/autobackup"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/inheritedfd"
@@ -49,20 +48,10 @@ func runBackup(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	keeper := autobackup.Find(c, plane)
-	if keeper == nil {
-		if keeper, err = autobackup.Start(ctx, c, plane, client); err != nil {
-			return err
-		}
-	}
 
-	latest, err := keeper.Fetch(ctx, client, false)
+	latest, err := autobackup.CopyNow(ctx, c, plane, client)
 	if err != nil {
 		return err
-	}
-	if keeper.PredatesRotation(latest) {
-		return fault.New(fault.NotYet, "not_yet", "the server's latest backup has the plane's former URL or root").
-			WithHint("to make a new one, run on the server: sudo planed setup")
 	}
 
 	doc := wire.BackupCopy{Schema: wire.SchemaBackupCopy, Path: latest.Path, Bytes: latest.Bytes, TakenAt: wire.Time{Time: latest.TakenAt}}

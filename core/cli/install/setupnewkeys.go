@@ -3,19 +3,21 @@ package install
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/followups"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/serverkeys"
+	teamcli "fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 // runNewKeys is fleet setup --new-keys.
 func (opts *setupOptions) runNewKeys(ctx context.Context, e *installenv.Env, c *factory.Call, request install.Options) error {
-	s, err := serverkeys.Open(ctx, e, request, opts.install.yes)
+	s, err := teamcli.OpenServer(ctx, e, request, opts.install.yes)
 	if err != nil {
 		return err
 	}
@@ -24,13 +26,13 @@ func (opts *setupOptions) runNewKeys(ctx context.Context, e *installenv.Env, c *
 		return err
 	}
 
-	r := s.Keys.Record
+	r := s.Latest()
 	if r != nil && !r.IsFinished && r.Old != nil && r.Theft != nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "fleet team stolen is already replacing these keys").WithHint("to continue, run: %s",
 			command.Quote("fleet", "team", "stolen", r.Theft.Member, "--since", r.Theft.SinceFlagValue(), "--server", request.Host))
 	}
 	if r == nil || r.IsFinished || r.Old == nil {
-		r = planehost.NewKeyChange(nil)
+		r = team.NewIncident(nil)
 		lines, err := s.Plan(ctx, r)
 		if err != nil {
 			return err
@@ -53,6 +55,6 @@ func (opts *setupOptions) runNewKeys(ctx context.Context, e *installenv.Env, c *
 		return err
 	}
 
-	serverkeys.PrintManualSteps(c, "The server has new keys.", s.ManualSteps(r))
+	followups.Print(c.Call, "The server has new keys. What is left for you:", s.FollowUps(r).ByUrgency())
 	return c.PrintResult(setupDoc{Schema: schemaSetup, PlaneURL: s.PlaneURL, DepotURL: s.DepotURL, KeysDir: s.KeysDir(r)}, nil, nil)
 }

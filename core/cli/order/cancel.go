@@ -62,6 +62,11 @@ second time. Files from --fetch remain: see fleet order free.`,
 	}
 }
 
+// Stop cancels one order, and stops it if it runs. It waits for the machine for at most stopTimeout, and prints the order's state.
+func Stop(ctx context.Context, c *factory.Call, via reach.Reach, o wire.OrderRecord) error {
+	return runCancel(ctx, c, via, &cancelOptions{orderRef: o.Machine + "/" + o.ID, stopRunning: true})
+}
+
 func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *cancelOptions) error {
 	o, err := batchcmd.Open(c, via, opts.signKeyFile)
 	if err != nil {

@@ -1,7 +1,16 @@
 package team
 
 import (
+	"context"
+
+	depotcli "fleet.example/fleet/core/cli/depot"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/serverkeys"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -23,4 +32,27 @@ func printServerKeysReminder(c *command.Call, name string, isAdded bool) {
 
 func serverKeysFollowUp(formerAdmin string) team.FollowUp {
 	return team.FollowUpf(team.AccessRemains, "If %s had the server keys or first.backup", formerAdmin).WithCommand("fleet setup USER@HOST --new-keys")
+}
+
+// OpenServer connects to the server whose keys a command replaces. The caller must close it.
+func OpenServer(ctx context.Context, e *installenv.Env, request install.Options, approvesSudo bool) (*serverkeys.Server, error) {
+	return serverkeys.Open(ctx, e, request, approvesSudo, serverkeys.Operations{UseDepot: depotcli.UseNewPin, WriteInvitation: writeInvitation})
+}
+
+// writeInvitation invites an existing member again. The member list does not change, so the machines need no sync.
+func writeInvitation(ctx context.Context, c *factory.Call, member, path string) error {
+	p, err := teamautosave.RequireTeamPlane(c)
+	if err != nil {
+		return err
+	}
+	if err := p.Team().Mode().RequireChain("an invitation"); err != nil {
+		return err
+	}
+
+	if me, _ := p.Team().KeyHolder(p.Login().KeyFingerprint()); me == nil || !me.Admin {
+		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can invite a member")
+	}
+
+	file := &invitationFile{path: path, member: member}
+	return file.grantLoginAndWrite(ctx, c, p)
 }

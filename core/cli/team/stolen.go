@@ -1,9 +1,7 @@
 package team
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,7 +9,6 @@ import (
 
 	gossh "golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/cli/support/serverkeys"
@@ -20,10 +17,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
@@ -43,13 +38,14 @@ type stolenDoc struct {
 
 type stolenOptions struct {
 	team.Removal
+	build         installenv.Build
 	since, server string
 	destination   installenv.DestinationOptions
 	yes           bool
 }
 
 func stolenCommand(b installenv.Build) *command.Command {
-	opts := new(stolenOptions)
+	opts := &stolenOptions{build: b}
 	return &command.Command{
 		Name:      "stolen",
 		ArgsUsage: "NAME",
@@ -80,27 +76,36 @@ name the stolen one with --key. fleet then cannot undo the changes to the team, 
 
 // theftRun is one run of the command. planehost.KeyChange has the invariants.
 type theftRun struct {
-	env      *installenv.Env
+	build    installenv.Build
 	call     *factory.Call
 	server   *serverkeys.Server // nil without --server
-	record   *planehost.KeyChange
+	record   *team.Incident
 	stateDir string
 	planeURL string
-	manual   []string
-	// hasRevoked is set once all steps of this run have succeeded.
-	hasRevoked bool
+
+	keepsTeamChanges bool            // see team.Removal
+	shownLines       map[string]bool // of the reviews that the user has seen
+
+	// The steps leave these for the closing list.
+	followUps        team.FollowUps
+	staleAccess      team.FollowUps // from the latest check
+	unlinkedMachines []string
+	hasRevoked       bool // all steps of this run have succeeded
 }
 
 func (opts *stolenOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) (err error) {
-	if opts.StolenAt, err = planeops.ParseSince(opts.since, time.Now()); err != nil || opts.since == "" {
-		return cmp.Or(err, error(fault.Usagef("--since is missing").WithSteps(remedy.Fix("name a time before the theft, as in --since 2d"))))
+	if opts.since == "" {
+		return fault.Usagef("--since is missing").WithSteps(remedy.Fix("name a time before the theft, as in --since 2d"))
+	}
+	if opts.StolenAt, err = planeops.ParseSince(opts.since, time.Now()); err != nil {
+		return err
 	}
 	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}
 
-	t := &theftRun{env: e, call: c, planeURL: p.URL()}
+	t := &theftRun{build: opts.build, call: c, planeURL: p.URL(), shownLines: map[string]bool{}}
 	if t.stateDir, err = e.Dirs.State(); err != nil {
 		return err
 	}
@@ -109,7 +114,7 @@ func (opts *stolenOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		if request.HostKeyConfirmation, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
 			return err
 		}
-		if t.server, err = serverkeys.Open(ctx, e, request, opts.yes); err != nil {
+		if t.server, err = OpenServer(ctx, e, request, opts.yes); err != nil {
 			return err
 		}
 		defer t.server.Close()
@@ -121,70 +126,58 @@ func (opts *stolenOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	return t.report(t.revoke(ctx))
 }
 
-// continueOrPlan sets the record. The server's counts, because another administrator may have begun.
+// continueOrPlan sets the record, and saves it.
 func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts *stolenOptions) (err error) {
-	if t.record, err = planehost.LoadKeyChange(t.stateDir, t.planeURL); err != nil {
+	facts := team.TheftFacts{Team: p.Team(), Removal: opts.Removal}
+	if facts.Local, err = team.LoadIncidents(t.stateDir, t.planeURL); err != nil {
 		return err
 	}
-	isOnServer := t.server != nil && team.IsSameTheft(p.Team(), t.server.Keys.Record, opts.Removal)
-	isLocal := team.IsSameTheft(p.Team(), t.record, opts.Removal)
+	if t.server != nil {
+		facts.HasServer = true
+		facts.CanReplaceKeys = t.server.Refusal() == nil
+		facts.OnServer = t.server.Incidents
+	}
 
-	var theft *planehost.Theft
-	switch {
-	case isOnServer && t.server.Keys.Record.Old == nil && t.server.Refusal() == nil: // a service was down at first
-		theft = t.server.Keys.Record.Theft
-	case isOnServer:
-		t.record = t.server.Keys.Record
-	case isLocal && t.server == nil && t.record.Old != nil && !t.record.IsFinished:
+	response := team.ChooseResponse(facts)
+	deps := factory.TeamDeps(t.call, p, "")
+	t.record = response.Incident
+	switch response.Kind {
+	case team.NeedServer:
 		return fault.Usagef("the server's keys are still being replaced").WithSteps(t.continueStep())
-	case isLocal && t.server != nil:
-		theft = t.record.Theft
-	case !isLocal:
-		if theft, err = team.PlanTheft(ctx, factory.TeamDeps(t.call, p, ""), opts.Removal); err != nil {
+	case team.PlanServer:
+		t.record = team.NewIncident(t.record.Theft)
+	case team.PlanNewTheft:
+		theft, err := team.PlanTheft(ctx, deps, opts.Removal)
+		if err != nil {
 			return err
 		}
+		t.record = team.NewIncident(theft)
+		t.keepsTeamChanges = theft.HasNoHistory
 	}
 
-	if err := t.refuseStolenLogin(cmp.Or(theft, cmp.Or(t.record, &planehost.KeyChange{}).Theft)); err != nil {
+	theft := t.record.Theft
+	if opts.StolenAt.Before(theft.Since) { // the theft was earlier than it seemed
+		theft.Since = opts.StolenAt
+		theft.HasNoHistory = theft.HasNoHistory || !t.isStillMember()
+	}
+	if response.Kind != team.PlanNewTheft {
+		t.keepsTeamChanges, _ = theft.Replan(ctx, deps) // the removal reports the cause
+	}
+
+	if err := t.refuseStolenLogin(); err != nil {
 		return err
 	}
-	if theft != nil {
-		t.record = planehost.NewKeyChange(theft)
+	if response.Kind != team.ContinueTheft {
 		if err := t.confirm(ctx, opts.yes); err != nil {
 			return err
 		}
 	}
 
-	if opts.StolenAt.Before(t.record.Theft.Since) { // the theft was earlier than it seemed
-		t.record.Theft.Since = opts.StolenAt
-		t.record.Theft.HasNoHistory = t.record.Theft.HasNoHistory || !t.isStillMember()
-	}
-	if (isOnServer || isLocal) && t.isStillMember() {
-		t.addKeysFoundNow(ctx, p, opts.Removal)
-	}
 	t.record.Command = t.call.RerunCommand()
 	return t.save(ctx)
 }
 
-// addKeysFoundNow completes the plan of a run that has removed nothing. This run may be on another workstation, or have an
-// earlier --since.
-func (t *theftRun) addKeysFoundNow(ctx context.Context, p *localstate.Plane, r team.Removal) {
-	theft := t.record.Theft
-	r.StolenAt = theft.Since
-	now, err := team.PlanTheft(ctx, factory.TeamDeps(t.call, p, ""), r)
-	theft.IsOnlyAdmin = err == nil && now.IsOnlyAdmin
-	if err != nil { // the removal reports the cause
-		return
-	}
-
-	for _, added := range now.AddedKeys {
-		if !slices.Contains(theft.AllKeys(), added.Key) {
-			theft.AddedKeys = append(theft.AddedKeys, added)
-		}
-	}
-}
-
-func (t *theftRun) refuseStolenLogin(theft *planehost.Theft) error {
+func (t *theftRun) refuseStolenLogin() error {
 	if t.server == nil || t.server.Account.LoginKey == nil {
 		return nil
 	}
@@ -193,7 +186,7 @@ func (t *theftRun) refuseStolenLogin(theft *planehost.Theft) error {
 	if certificate, is := key.(*gossh.Certificate); is {
 		key = certificate.Key
 	}
-	if slices.Contains(theft.LaptopKeys(), gossh.FingerprintSHA256(key)) {
+	if slices.Contains(t.record.Theft.LaptopKeys(), gossh.FingerprintSHA256(key)) {
 		return fault.New(fault.Refused, wire.CodeConflict, "your login to the server uses a stolen key; nothing was changed").
 			WithSteps(remedy.Fix("add another key to authorized_keys there, and pass it with -i FILE"))
 	}
@@ -239,50 +232,10 @@ func (t *theftRun) save(ctx context.Context) error {
 	return t.record.Save(t.stateDir, t.planeURL)
 }
 
-// revoke runs all steps. One that fails or waits does not stop the others, once the member list has lost the keys.
-func (t *theftRun) revoke(ctx context.Context) error {
-	removal := t.removeFromTeam(ctx)
-	if ctx.Err() != nil || t.isStillMember() {
-		return cmp.Or(removal, ctx.Err(), errors.New("the member list still has the keys"))
-	}
-
-	err := worse(t.stopRunningOrders(ctx), t.retireImages(ctx))
-	if t.server != nil {
-		if err = worse(t.secureServer(ctx), err); err == nil && removal != nil { // the depot's signers may have held it up
-			removal = t.removeFromTeam(ctx)
-		}
-	}
-	if err := worse(err, removal); err != nil {
-		return err
-	}
-
-	t.record.IsFinished, t.hasRevoked = true, true
-	if err := t.save(ctx); err != nil || t.server == nil || t.record.Old != nil {
-		return err
-	}
-	return t.server.Refusal() // a repeat cannot help, so the overview must not ask for one
-}
-
-// retireImages retires each image once, because a colleague may build it again.
-func (t *theftRun) retireImages(ctx context.Context) error {
-	for theft := t.record.Theft; len(theft.Images) > 0; {
-		err := t.env.RunFleet(ctx, "image", "retire", theft.Images[0])
-		if err != nil && fault.CodeOf(err) != wire.CodeNotFound { // the removal discards an image from after the theft
-			return err
-		}
-
-		theft.Images = theft.Images[1:]
-		if err := t.save(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // currentTeam returns an empty team if it cannot read the real one.
 func (t *theftRun) currentTeam() (v *teamdir.View, err error) {
 	v = new(teamdir.View)
-	err = t.env.WithCurrentState(func(c *factory.Call) error {
+	err = teamautosave.WithCurrentState(t.call.Call, func(c *factory.Call) error {
 		p, err := teamautosave.RequireTeamPlane(c)
 		if err == nil {
 			v = p.Team()
@@ -303,180 +256,6 @@ func (t *theftRun) teamHasAny(keys ...string) bool {
 	})
 }
 
-func (t *theftRun) removeFromTeam(ctx context.Context) error {
-	theft := t.record.Theft
-	v, err := t.currentTeam()
-	if err != nil {
-		return err
-	}
-
-	remove := []string{"team", "rm", "--distrust", "--yes"}
-	for _, keys := range team.RemovalArgs(v, theft.Member, theft.Keys) {
-		args := slices.Concat(remove, keys, []string{"--authorized-keys"})
-		sinceTheft := slices.Concat(args, []string{"--since", theft.SinceFlagValue()})
-		var failure error
-		keepsChanges := theft.IsOnlyAdmin && t.isStillMember()
-		if !keepsChanges {
-			failure = t.env.RunFleet(ctx, sinceTheft...)
-		}
-		if keepsChanges || fault.CodeOf(failure) == "team_no_record" { // the plane has its own history, so the second run still needs the time
-			theft.HasNoHistory = true
-			t.env.RunFleet(ctx, args...)
-			failure = worse(t.env.RunFleet(ctx, sinceTheft...), t.save(ctx))
-		}
-		err = worse(err, failure)
-	}
-	if t.isStillMember() {
-		return err
-	}
-
-	for _, job := range theft.Jobs {
-		for _, keys := range team.RemovalArgs(v, job.Name, []string{job.Key}) {
-			err = worse(err, t.env.RunFleetQuietly(ctx, slices.Concat(remove, keys)...))
-		}
-	}
-	return worse(err, t.removeAddedKeys(ctx, remove))
-}
-
-// removeAddedKeys removes the added keys that no revert has removed. It does so once, because an honest member may be added again.
-func (t *theftRun) removeAddedKeys(ctx context.Context, remove []string) (err error) {
-	for i, added := range t.record.Theft.AddedKeys {
-		if added.IsRemoved {
-			continue
-		}
-
-		v, failure := t.currentTeam()
-		if holder, _ := v.KeyHolder(added.Key); holder != nil {
-			failure = t.env.RunFleetQuietly(ctx, slices.Concat(remove, team.RemovalArgs(v, holder.Name, []string{added.Key})[0])...)
-		}
-		t.record.Theft.AddedKeys[i].IsRemoved = !t.teamHasAny(added.Key)
-		err = worse(worse(err, failure), t.save(ctx))
-	}
-	return err
-}
-
-// worse returns the first real failure, or else the first wait.
-func worse(first, second error) error {
-	if first == nil || (installenv.IsWaiting(first) && second != nil && !installenv.IsWaiting(second)) {
-		return second
-	}
-	return first
-}
-
-func (t *theftRun) stopRunningOrders(ctx context.Context) error {
-	var work authoredWork
-	err := t.env.WithCurrentState(func(c *factory.Call) error {
-		client, err := batchcmd.Open(c, reach.OverLinks(), "")
-		if err != nil {
-			return err
-		}
-		defer client.Close()
-
-		v, theft := client.Plane.Team(), t.record.Theft
-		keys, leavers := theft.LaptopKeys(), []string{theft.Member}
-		for _, added := range theft.AddedKeys {
-			if holder, _ := v.KeyHolder(added.Key); holder == nil { // an honest member may be back
-				keys, leavers = append(keys, added.Key), append(leavers, added.Member)
-			}
-		}
-		leavers = slices.DeleteFunc(leavers, func(name string) bool { return v.MemberList.Member(name) != nil })
-		return work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, leavers)
-	})
-
-	for _, o := range work.runningOrders {
-		err = cmp.Or(err, t.env.RunFleet(ctx, "order", "cancel", "--running", o.Machine+"/"+o.ID))
-	}
-	return err
-}
-
-func (t *theftRun) secureServer(ctx context.Context) error {
-	// Other members' added keys are only listed, because they can be the public keys of honest users of the server.
-	removed, err := t.server.RemoveLogins(ctx, t.record.Theft.LaptopKeys(), t.record.Theft.Since)
-	if err != nil {
-		return fmt.Errorf("cannot remove the keys from the server: %w", err)
-	}
-
-	for _, file := range removed.Files {
-		t.call.Notef("removed the keys from %s on the server", file)
-	}
-	if removed.WasUsed {
-		t.manual = append(t.manual, "A stolen key has logged in to the server since the theft. If it had sudo, rebuild the host: fleet help restore")
-	}
-
-	switch {
-	case removed.UnchangedFiles != nil: // new keys would be the thief's too
-		return fmt.Errorf("cannot write these files on the server, so remove the keys yourself: %s", strings.Join(removed.UnchangedFiles, ", "))
-	case t.record.Old == nil, t.record.IsFinished:
-		return nil
-	}
-	return t.server.ReplaceKeys(ctx, t.record)
-}
-
 func (t *theftRun) continueStep() remedy.Step {
 	return remedy.Fix("to continue").WithCommandLine(t.record.Command)
-}
-
-func (t *theftRun) report(failure error) error {
-	theft := t.record.Theft
-	steps := t.manualSteps(failure == nil)
-	if installenv.IsWaiting(failure) {
-		if f := fault.Of(failure); !errors.As(failure, new(*command.SilentExit)) {
-			t.call.Notef("%s; %s", f.Msg, f.Hint)
-		}
-		failure = fault.New(fault.NotYet, "keys_unfinished", "the response to the theft is unfinished").WithSteps(t.continueStep())
-	}
-
-	switch {
-	case t.hasRevoked:
-		serverkeys.PrintManualSteps(t.call, "The stolen keys are removed from the team.", steps)
-	case !t.isStillMember():
-		serverkeys.PrintManualSteps(t.call, "The stolen keys may still work until this command succeeds.", steps)
-	}
-	doc := stolenDoc{Schema: schemaStolen, MemberName: theft.Member, Keys: theft.AllKeys(), IsFinished: failure == nil, ManualSteps: steps}
-	return cmp.Or(t.call.PrintResult(doc, nil, nil), failure)
-}
-
-func (t *theftRun) manualSteps(isFinished bool) []string {
-	theft := t.record.Theft
-	steps := slices.Clone(t.manual)
-	if theft.HasNoHistory {
-		steps = append(steps, "fleet cannot tell what the thief changed in the team, so review every member: fleet team status")
-	}
-	if t.server == nil {
-		steps = append(steps, "If the laptop could log in to the server, or had its keys or a backup, run this again with --server USER@HOST.")
-	} else {
-		steps = append(steps, "If the laptop had any other login to the server, such as a provider's key, remove it, and run: fleet setup USER@HOST --new-keys")
-	}
-	for _, added := range theft.AddedKeys {
-		steps = append(steps, "If the server's authorized_keys contains "+added.Member+"'s key "+added.Key+
-			", and you do not know its owner, remove it, and run: fleet setup USER@HOST --new-keys")
-	}
-	if t.server != nil && isFinished {
-		steps = append(steps, t.server.ManualSteps(t.record)...)
-	}
-
-	for _, job := range theft.Jobs {
-		steps = append(steps, "Make a new key where "+job.Name+" runs, and add it: "+job.AddAgain)
-	}
-
-	v, _ := t.currentTeam()
-	if others := slices.DeleteFunc(slices.Clone(theft.OthersAdded), func(name string) bool { return v.MemberList.Member(name) == nil }); len(others) > 0 {
-		steps = append(steps, "If the laptop had the private key of one of these, remove that member too: "+strings.Join(others, ", "))
-	}
-	if v.MemberList.Member(theft.Member) == nil {
-		add := []string{"fleet", "team", "add", theft.Member, "--key", "NEW.pub", "--invite", theft.Member + ".invite"}
-		if theft.WasAdmin {
-			add = append(add, "--admin")
-		}
-		steps = append(steps, "Add a new laptop: "+command.Quote(add...))
-	} else {
-		steps = append(steps, theft.Member+" is still a member. If another of their keys is stolen too, run this with --key; fleet team status lists them.",
-			"Revoke the tokens, invitations and unused admissions that "+theft.Member+" had before: fleet token ls; fleet person ls; fleet ls --presence never")
-	}
-
-	since := theft.SinceFlagValue()
-	return append(steps,
-		"Publish each release again with new secrets, because the laptop could read them: fleet release ls",
-		"Remove the keys from your other hosts, and delete the laptop if fleet ls shows it as a machine.",
-		"Review what happened: fleet audit --since "+since+"; fleet sessions --all --since "+since)
 }

@@ -94,8 +94,11 @@ func FuzzKeyStateNamesNoOtherDirectory(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if s, err := parseKeyState(text); err == nil && s.Record != nil && slices.Contains([]byte(s.Record.ID), '/') {
-			t.Errorf("got the ID %q", s.Record.ID)
+		s, _ := parseKeyState(text)
+		for _, record := range s.Records {
+			if slices.Contains([]byte(record.ID), '/') {
+				t.Errorf("got the ID %q", record.ID)
+			}
 		}
 	})
 }

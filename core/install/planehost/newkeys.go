@@ -44,10 +44,19 @@ echo "root $(as_plane grep -o 'sha256:[0-9a-f]*' "$plane/plane.json")"
 echo "recipient $(grep -o 'age1[0-9a-z]*' /etc/fleet-backup/recipient.json)"
 for file in "$interim" "$final" ` + recoveryKeyFile + `; do [ ! -e "$file" ] || echo "${file##*/}"; done`
 
+// KeyRecord is a document that the server keeps for the administrators. It is one line of JSON, with the fields of a KeyChange.
+type KeyRecord struct {
+	ID   string
+	JSON []byte
+}
+
+// ErrDamagedRecord means that a KeyRecord cannot be parsed.
+var ErrDamagedRecord = errors.New(workDir + "/key-change.json on the server is damaged; delete it")
+
 // KeyState is what a server has now. The caller sets GateVersion.
 type KeyState struct {
 	ServerKeys
-	Record      *KeyChange
+	Records     []KeyRecord
 	Unsupported string // completes "the server …" if fleet cannot replace its keys
 	NextRootPin string // of a root that the machines are to get
 
@@ -75,9 +84,11 @@ func parseKeyState(text string) (s KeyState, err error) {
 			}
 			*pins[name] = depot.PinOf(certificate)
 		case "record":
-			if json.Unmarshal([]byte(value), &s.Record) != nil || s.Record == nil || wire.CheckName(s.Record.ID) != nil {
-				return s, fmt.Errorf("%s/key-change.json on the server is damaged; delete it", workDir)
+			var change KeyChange
+			if json.Unmarshal([]byte(value), &change) != nil || wire.CheckName(change.ID) != nil {
+				return s, ErrDamagedRecord
 			}
+			s.Records = append(s.Records, KeyRecord{ID: change.ID, JSON: []byte(value)})
 		case "unsupported":
 			s.Unsupported = value
 		case "root":
@@ -108,16 +119,10 @@ func (h Host) runKeyScript(ctx context.Context, planed, body string, args ...str
 	return string(out), err
 }
 
-// SaveKeyChange stores the record on the server. A new record takes over the root that an earlier one has left there.
-func (h Host) SaveKeyChange(ctx context.Context, planed string, r KeyChange) error {
-	r.Command = ""
-	text, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-
-	_, err = h.runKeyScript(ctx, planed, `grep -qs "$1" key-change.json || [ ! -e "$final" ] || as_plane mv "$final" "$interim"
-printf '%s\n' "$2" >key-change.new; sync key-change.new; mv key-change.new key-change.json; sync .`, `"id":"`+r.ID+`"`, string(text))
+// SaveKeyRecord stores a record on the server. A new record takes over the root that an earlier one has left there.
+func (h Host) SaveKeyRecord(ctx context.Context, planed string, r KeyRecord) error {
+	_, err := h.runKeyScript(ctx, planed, `grep -qs "$1" key-change.json || [ ! -e "$final" ] || as_plane mv "$final" "$interim"
+printf '%s\n' "$2" >key-change.new; sync key-change.new; mv key-change.new key-change.json; sync .`, `"id":"`+r.ID+`"`, string(r.JSON))
 	return err
 }
 
@@ -160,7 +165,7 @@ func (h Host) moveKey(ctx context.Context, planed, dir, name, before, after stri
 
 	key, err := h.readWorkFile(ctx, name, maxSecret)
 	if earlier, _ := os.ReadFile(filepath.Join(dir, name)); err == nil && earlier != nil && string(earlier) != string(key) {
-		err = durable.Rename(filepath.Join(dir, name), filepath.Join(dir, name+"."+NewKeyChange(nil).ID))
+		err = durable.Rename(filepath.Join(dir, name), filepath.Join(dir, name+"."+NewKeyChange().ID))
 	}
 	if err == nil {
 		err = storeKey(dir, name, key)

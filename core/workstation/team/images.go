@@ -159,3 +159,23 @@ func RetireImages(ctx context.Context, deps Deps, name string) (int, error) {
 
 	return len(images), editor.reloadAndApplyView(ctx)
 }
+
+// RevokeJoinTokens revokes the join tokens of all images with this name, and returns how many it revoked.
+func RevokeJoinTokens(ctx context.Context, client *planeclient.Client, name string) (ended int, err error) {
+	tokens, err := client.JoinTokens(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	for _, token := range tokens.Images {
+		if token.ImageName != name {
+			continue
+		}
+		if err := client.RevokeImageToken(ctx, token.TokenDigest); err != nil {
+			return ended, err
+		}
+		ended++
+	}
+
+	return ended, nil
+}

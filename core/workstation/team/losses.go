@@ -14,6 +14,15 @@ type Losses struct {
 	RestoreCommands []string `json:"restore,omitempty"`
 }
 
+// Add adds the losses that l does not have yet.
+func (l *Losses) Add(more Losses) {
+	for _, line := range more.RestoreCommands {
+		if !slices.Contains(l.RestoreCommands, line) {
+			l.RestoreCommands = append(l.RestoreCommands, line)
+		}
+	}
+}
+
 // FollowUps returns the tasks that recover the losses from the theft of a member's keys.
 func (l Losses) FollowUps(member string) (tasks FollowUps) {
 	if len(l.RestoreCommands) > 0 {

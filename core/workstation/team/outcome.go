@@ -56,7 +56,11 @@ type RemovalOutcome struct {
 
 // FollowUps returns the tasks for the administrator who removed the keys. v is the team as it is now.
 func (o RemovalOutcome) FollowUps(v *teamdir.View) FollowUps {
-	tasks := slices.Concat(o.ListChangeOutcome.FollowUps(v, o.signer), o.Losses.FollowUps(o.member))
+	return slices.Concat(o.ListChangeOutcome.FollowUps(v, o.signer), o.Losses.FollowUps(o.member), o.ImageFollowUps())
+}
+
+// ImageFollowUps returns a task for each of the ExposedImages.
+func (o RemovalOutcome) ImageFollowUps() (tasks FollowUps) {
 	for _, image := range o.ExposedImages {
 		tasks.Add(FollowUpf(AccessRemains, "%s built the image %s; if the image file was still on a stolen workstation, run", o.member, image).
 			WithCommand(printable.ShellCommand("fleet", "image", "retire", image)))

@@ -19,6 +19,8 @@ type Removal struct {
 	// StolenAt is when the keys were stolen, if known. Distrust then discards everything signed by them that arrived after
 	// that time, and keeps everything earlier, including links and pins.
 	StolenAt time.Time
+	// KeepsTeamChanges makes StolenAt apply only at the plane, because the team's changes cannot be reverted by time.
+	KeepsTeamChanges bool
 }
 
 // NextList returns the member list after the removal, and the fingerprints of the removed keys. It returns no

@@ -8,7 +8,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -17,7 +16,7 @@ import (
 )
 
 // PlanTheft returns what was on a member's laptop. The removal re-signs the records that show it, so call PlanTheft first.
-func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, error) {
+func PlanTheft(ctx context.Context, deps Deps, r Removal) (*Theft, error) {
 	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return nil, err
@@ -36,7 +35,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 		return nil, err
 	}
 
-	theft := &planehost.Theft{Member: r.MemberName, Since: r.StolenAt, Keys: append(keys, r.AlreadyRemovedKeys(v)...)}
+	theft := &Theft{Member: r.MemberName, Since: r.StolenAt, Keys: append(keys, r.AlreadyRemovedKeys(v)...)}
 	theft.HasNoHistory = len(keys) == 0 // an earlier removal has kept their changes
 	if member := v.MemberList.Member(r.MemberName); member != nil {
 		theft.WasAdmin = member.Admin
@@ -51,7 +50,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 		switch {
 		case !isOthers || !slices.Contains(introduced, key.Fingerprint):
 		case isDangerousJobKey(key):
-			theft.Jobs = append(theft.Jobs, planehost.ExposedJob{Name: key.Comment, Key: key.Fingerprint, AddAgain: addAgainCommand(key)})
+			theft.Jobs = append(theft.Jobs, ExposedJob{Name: key.Comment, Key: key.Fingerprint, AddAgain: addAgainCommand(key)})
 		case !slices.Contains(theft.OthersAdded, key.Comment):
 			theft.OthersAdded = append(theft.OthersAdded, key.Comment)
 		}
@@ -68,7 +67,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*planehost.Theft, err
 }
 
 // planRevert sets theft.AddedKeys, and theft.HasNoHistory if this user cannot revert the team's changes by time.
-func planRevert(editor *Editor, r Removal, roster teamlist.Roster, theft *planehost.Theft) error {
+func planRevert(editor *Editor, r Removal, roster teamlist.Roster, theft *Theft) error {
 	r.StolenAt = r.StolenAt.Truncate(time.Second) // as in Theft.SinceFlagValue
 	plan, err := r.planDistrust(editor, roster)
 	if fault.CodeOf(err) == "team_no_record" {
@@ -80,7 +79,7 @@ func planRevert(editor *Editor, r Removal, roster teamlist.Roster, theft *planeh
 	}
 
 	theft.AddedKeys = keysLeaving(&editor.Accepted.View, &plan.NextRoster, theft.LaptopKeys())
-	own := slices.Index(theft.AddedKeys, planehost.AddedKey{Member: editor.signingMember.Name, Key: editor.signerFingerprint})
+	own := slices.Index(theft.AddedKeys, AddedKey{Member: editor.signingMember.Name, Key: editor.signerFingerprint})
 	if own < 0 {
 		return nil
 	}
@@ -97,7 +96,7 @@ func planRevert(editor *Editor, r Removal, roster teamlist.Roster, theft *planeh
 }
 
 // keysLeaving returns the keys that "next" removes from the team, other than the known ones.
-func keysLeaving(v *teamdir.View, next *teamlist.Roster, known []string) (leaving []planehost.AddedKey) {
+func keysLeaving(v *teamdir.View, next *teamlist.Roster, known []string) (leaving []AddedKey) {
 	var removed []string
 	for _, person := range v.People {
 		for _, key := range person.Keys {
@@ -106,7 +105,7 @@ func keysLeaving(v *teamdir.View, next *teamlist.Roster, known []string) (leavin
 			}
 			removed = append(removed, key.Fingerprint)
 			if !slices.Contains(known, key.Fingerprint) {
-				leaving = append(leaving, planehost.AddedKey{Member: person.Name, Key: key.Fingerprint})
+				leaving = append(leaving, AddedKey{Member: person.Name, Key: key.Fingerprint})
 			}
 		}
 	}
@@ -132,32 +131,45 @@ func addAgainCommand(key teamlist.Key) string {
 		printable.ShellCommand("fleet", "team", "add", key.Comment, "--key", "/dev/stdin", "--invite", key.Comment+"-new.invite")
 }
 
-// RemovalArgs returns the arguments of fleet team rm that remove exactly these keys of a member, or finish their removal. They
-// spare a key that the member has received since.
-func RemovalArgs(v *teamdir.View, member string, keys []string) (args [][]string) {
+// RemovalsOf returns the removals that distrust exactly these keys of a member, or finish that. They spare a key that the member has
+// received since.
+func RemovalsOf(v *teamdir.View, member string, keys []string) (removals []Removal) {
 	isOther := func(key teamdir.Key) bool {
 		return !slices.Contains(keys, key.Fingerprint) && !slices.Contains(keys, key.AddedWithFingerprint)
 	}
 	if !slices.ContainsFunc(v.People, func(p teamdir.Person) bool { return p.Name == member && slices.ContainsFunc(p.Keys, isOther) }) {
-		return [][]string{{member}}
+		return []Removal{{MemberName: member, Distrust: true}}
 	}
 
 	for _, key := range keys {
-		args = append(args, []string{member, "--key", key})
+		removals = append(removals, Removal{MemberName: member, Fingerprint: key, Distrust: true})
 	}
-	return args
+	return removals
 }
 
-// IsSameTheft reports whether a record already covers a removal. It covers only the keys that it names, unless it is unfinished:
-// the member may then have been added again.
-func IsSameTheft(v *teamdir.View, record *planehost.KeyChange, r Removal) bool {
-	if record == nil || record.Theft == nil || record.Theft.Member != r.MemberName {
-		return false
+// Replan completes the plan of a theft whose keys are still in the team, because this run may be on another workstation, or have an
+// earlier time. It reports whether the removal must keep the thief's changes to the team.
+func (t *Theft) Replan(ctx context.Context, deps Deps) (keepsChanges bool, err error) {
+	v := deps.Plane.Team()
+	removals := RemovalsOf(v, t.Member, t.Keys)
+	first := slices.IndexFunc(removals, func(r Removal) bool { return len(r.keysToRemove(v)) > 0 })
+	if first < 0 {
+		return false, nil
 	}
 
-	isNew := func(key string) bool { return !slices.Contains(record.Theft.Keys, key) }
-	if r.Fingerprint != "" {
-		return !isNew(r.Fingerprint)
+	r := removals[first]
+	r.StolenAt = t.Since
+	now, err := PlanTheft(ctx, deps, r)
+	if err != nil {
+		return false, err
 	}
-	return !record.IsFinished || !slices.ContainsFunc(append(r.keysToRemove(v), r.AlreadyRemovedKeys(v)...), isNew)
+
+	t.IsOnlyAdmin = now.IsOnlyAdmin
+	t.HasNoHistory = t.HasNoHistory || now.HasNoHistory
+	for _, added := range now.AddedKeys {
+		if !slices.Contains(t.AllKeys(), added.Key) {
+			t.AddedKeys = append(t.AddedKeys, added)
+		}
+	}
+	return now.HasNoHistory, nil
 }

@@ -19,6 +19,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/backupcopy"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/mux"
@@ -167,6 +168,25 @@ func (k *Keeper) copyBriefly(ctx context.Context) (continues bool) {
 	case <-time.After(foregroundTimeout):
 	}
 	return true
+}
+
+// CopyNow copies the server's latest backup in this process, and starts the copies if this workstation keeps none yet.
+func CopyNow(ctx context.Context, c *factory.Call, p *localstate.Plane, client *planeclient.Client) (latest backupcopy.Copy, err error) {
+	k := Find(c, p)
+	if k == nil {
+		if k, err = Start(ctx, c, p, client); err != nil {
+			return latest, err
+		}
+	}
+
+	if latest, err = k.Fetch(ctx, client, false); err != nil {
+		return latest, err
+	}
+	if k.PredatesRotation(latest) {
+		return latest, fault.New(fault.NotYet, "not_yet", "the server's latest backup has the plane's former URL or root").
+			WithHint("to make a new one, run on the server: sudo planed setup")
+	}
+	return latest, nil
 }
 
 // CopyInBackground is the work of the process that this package starts.
