@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/cli/support/followups"
 	"fleet.example/fleet/core/cli/support/installenv"
@@ -26,11 +27,14 @@ func (opts *setupOptions) runNewKeys(ctx context.Context, e *installenv.Env, c *
 		return err
 	}
 
-	r := s.Latest()
-	if r != nil && !r.IsFinished && r.Old != nil && r.Theft != nil {
+	isOpenTheft := func(r *team.Incident) bool { return !r.IsFinished && r.Old != nil && r.Theft != nil }
+	if i := slices.IndexFunc(s.Incidents, isOpenTheft); i >= 0 {
+		r := s.Incidents[i]
 		return fault.New(fault.Refused, wire.CodeConflict, "fleet team stolen is already replacing these keys").WithHint("to continue, run: %s",
 			command.Quote("fleet", "team", "stolen", r.Theft.Member, "--since", r.Theft.SinceFlagValue(), "--server", request.Host))
 	}
+
+	r := s.Latest()
 	if r == nil || r.IsFinished || r.Old == nil {
 		r = team.NewIncident(nil)
 		lines, err := s.Plan(ctx, r)

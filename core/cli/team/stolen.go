@@ -145,7 +145,7 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 	case team.NeedServer:
 		return fault.Usagef("the server's keys are still being replaced").WithSteps(t.continueStep())
 	case team.PlanServer:
-		t.record = team.NewIncident(t.record.Theft)
+		t.record = t.record.Reopened()
 	case team.PlanNewTheft:
 		theft, err := team.PlanTheft(ctx, deps, opts.Removal)
 		if err != nil {
@@ -177,6 +177,17 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 	return t.save(ctx)
 }
 
+// openThefts returns this run's theft, and the server's other unfinished ones. None of their keys may log in while new keys are made.
+func (t *theftRun) openThefts() []*team.Theft {
+	thefts := []*team.Theft{t.record.Theft}
+	for _, r := range t.server.Incidents {
+		if r.ID != t.record.ID && r.Theft != nil && !r.IsFinished {
+			thefts = append(thefts, r.Theft)
+		}
+	}
+	return thefts
+}
+
 func (t *theftRun) refuseStolenLogin() error {
 	if t.server == nil || t.server.Account.LoginKey == nil {
 		return nil
@@ -186,7 +197,9 @@ func (t *theftRun) refuseStolenLogin() error {
 	if certificate, is := key.(*gossh.Certificate); is {
 		key = certificate.Key
 	}
-	if slices.Contains(t.record.Theft.LaptopKeys(), gossh.FingerprintSHA256(key)) {
+
+	hasKey := func(theft *team.Theft) bool { return slices.Contains(theft.LaptopKeys(), gossh.FingerprintSHA256(key)) }
+	if slices.ContainsFunc(t.openThefts(), hasKey) {
 		return fault.New(fault.Refused, wire.CodeConflict, "your login to the server uses a stolen key; nothing was changed").
 			WithSteps(remedy.Fix("add another key to authorized_keys there, and pass it with -i FILE"))
 	}

@@ -45,6 +45,13 @@ func (t *theftRun) closingList(isFinished bool) team.FollowUps {
 	theft := t.record.Theft
 	tasks := slices.Concat(t.staleAccess, t.followUps, theft.ServerFollowUps(t.server != nil))
 
+	incidents, _ := team.LoadIncidents(t.stateDir, t.planeURL) // continueOrPlan has read them
+	for _, other := range incidents {
+		if other.ID != t.record.ID && !other.IsFinished {
+			tasks.Add(team.FollowUpf(team.AccessRemains, "Other stolen or lost keys may still work. To continue that run").WithCommand(other.Command))
+		}
+	}
+
 	// If fleet cannot read the team, the steps have failed with the same error.
 	_ = teamautosave.WithCurrentState(t.call.Call, func(c *factory.Call) error {
 		p, err := teamautosave.RequireTeamPlane(c)
@@ -63,7 +70,7 @@ func (t *theftRun) closingList(isFinished bool) team.FollowUps {
 	})
 
 	if t.server != nil && isFinished {
-		tasks.Add(t.server.FollowUps(t.record)...)
+		tasks.Add(t.server.FollowUps(t.server.Replacement(t.record))...)
 	}
 	return tasks.ByUrgency()
 }

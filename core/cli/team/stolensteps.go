@@ -250,8 +250,25 @@ func (t *theftRun) retireImage(ctx context.Context, c *factory.Call, p *localsta
 }
 
 func (t *theftRun) secureServer(ctx context.Context) error {
+	if err := t.closeServerLogins(ctx); err != nil { // new keys would be the thief's too
+		return err
+	}
+	if t.record.Old == nil || t.record.IsFinished {
+		return nil
+	}
+	return t.server.ReplaceKeys(ctx, t.server.Replacement(t.record))
+}
+
+func (t *theftRun) closeServerLogins(ctx context.Context) (err error) {
+	for _, theft := range t.openThefts() {
+		err = cmp.Or(err, t.removeLogins(ctx, theft))
+	}
+	return err
+}
+
+func (t *theftRun) removeLogins(ctx context.Context, theft *team.Theft) error {
 	// Other members' added keys are only listed, because they can be the public keys of honest users of the server.
-	removed, err := t.server.RemoveLogins(ctx, t.record.Theft.LaptopKeys(), t.record.Theft.Since)
+	removed, err := t.server.RemoveLogins(ctx, theft.LaptopKeys(), theft.Since)
 	if err != nil {
 		return fmt.Errorf("cannot remove the keys from the server: %w", err)
 	}
@@ -264,11 +281,8 @@ func (t *theftRun) secureServer(ctx context.Context) error {
 			WithCommand("fleet help restore"))
 	}
 
-	switch {
-	case removed.UnchangedFiles != nil: // new keys would be the thief's too
+	if removed.UnchangedFiles != nil {
 		return fmt.Errorf("cannot write these files on the server, so remove the keys yourself: %s", strings.Join(removed.UnchangedFiles, ", "))
-	case t.record.Old == nil, t.record.IsFinished:
-		return nil
 	}
-	return t.server.ReplaceKeys(ctx, t.record)
+	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -31,7 +32,7 @@ new_root() { [ -e "$plane/root.next.pem" ] || { as_plane rm -f "$1"; as_plane "$
 `
 
 const keyStateScript = `
-[ ! -e key-change.json ] || printf 'record %s\n' "$(cat key-change.json)"
+for file in key-change.json key-change.*.json; do [ ! -e "$file" ] || printf 'record %s\n' "$(cat "$file")"; done
 if ! systemctl -q is-active planed || ! systemctl -q is-active depotd || [ ! -e /etc/fleet-backup/recipient.json ]; then
   echo "unsupported does not run the plane and the depot as fleet setup leaves them"; exit
 fi
@@ -51,14 +52,14 @@ type KeyRecord struct {
 }
 
 // ErrDamagedRecord means that a KeyRecord cannot be parsed.
-var ErrDamagedRecord = errors.New(workDir + "/key-change.json on the server is damaged; delete it")
+var ErrDamagedRecord = errors.New("a file " + workDir + "/key-change*.json on the server is damaged; delete it")
 
 // KeyState is what a server has now. The caller sets GateVersion.
 type KeyState struct {
 	ServerKeys
-	Records     []KeyRecord
-	Unsupported string // completes "the server …" if fleet cannot replace its keys
-	NextRootPin string // of a root that the machines are to get
+	Records     []KeyRecord // the one that last began to replace the keys comes first
+	Unsupported string      // completes "the server …" if fleet cannot replace its keys
+	NextRootPin string      // of a root that the machines are to get
 
 	HasInterimKey, HasFinalKey, HasRecoveryKey bool
 }
@@ -88,7 +89,9 @@ func parseKeyState(text string) (s KeyState, err error) {
 			if json.Unmarshal([]byte(value), &change) != nil || wire.CheckName(change.ID) != nil {
 				return s, ErrDamagedRecord
 			}
-			s.Records = append(s.Records, KeyRecord{ID: change.ID, JSON: []byte(value)})
+			if !slices.ContainsFunc(s.Records, func(r KeyRecord) bool { return r.ID == change.ID }) {
+				s.Records = append(s.Records, KeyRecord{ID: change.ID, JSON: []byte(value)})
+			}
 		case "unsupported":
 			s.Unsupported = value
 		case "root":
@@ -119,10 +122,21 @@ func (h Host) runKeyScript(ctx context.Context, planed, body string, args ...str
 	return string(out), err
 }
 
-// SaveKeyRecord stores a record on the server. A new record takes over the root that an earlier one has left there.
-func (h Host) SaveKeyRecord(ctx context.Context, planed string, r KeyRecord) error {
-	_, err := h.runKeyScript(ctx, planed, `grep -qs "$1" key-change.json || [ ! -e "$final" ] || as_plane mv "$final" "$interim"
-printf '%s\n' "$2" >key-change.new; sync key-change.new; mv key-change.new key-change.json; sync .`, `"id":"`+r.ID+`"`, string(r.JSON))
+// saveRecordScript stores the record $2 with the ID $1. Each record has its own file. key-change.json, which is all that an older
+// fleet reads and writes, repeats the record that last began to replace the keys.
+const saveRecordScript = `store() { printf '%s\n' "$2" >key-change.new; sync key-change.new; mv key-change.new "$1"; sync .; }
+store "key-change.$1.json" "$2"
+if ! grep -qsF "\"id\":\"$1\"" key-change.json; then
+  [ "$3" = true ] || exit 0
+  earlier=$(sed -n 's/^{"id":"\([a-z0-9]*\)".*/\1/p' key-change.json 2>/dev/null) || :
+  [ -z "$earlier" ] || store "key-change.$earlier.json" "$(cat key-change.json)"
+  [ ! -e "$final" ] || as_plane mv "$final" "$interim"
+fi
+store key-change.json "$2"`
+
+// SaveKeyRecord stores a record on the server. One that begins a replacement takes over the root that an earlier one has left there.
+func (h Host) SaveKeyRecord(ctx context.Context, planed string, r KeyRecord, beginsReplacement bool) error {
+	_, err := h.runKeyScript(ctx, planed, saveRecordScript, r.ID, string(r.JSON), strconv.FormatBool(beginsReplacement))
 	return err
 }
 

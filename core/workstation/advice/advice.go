@@ -41,7 +41,7 @@ type Facts struct {
 	HasDepot                 bool
 	DepotUsage               *depot.Usage
 	BackupCopy               *BackupCopy // nil unless this workstation keeps copies
-	UnfinishedKeyChange      string      // the command that continues it
+	UnfinishedKeyChanges     []string    // the commands that continue them
 	Team                     *Team       // nil without a team
 	TeamMissingLocally       bool        // the machines follow a team that this workstation does not have
 	Releases                 []planner.Summary

@@ -38,7 +38,7 @@ func (f *Facts) planeAndDepotItems() (items []Item) {
 	}
 
 	items = append(items, f.genericAlertItems()...)
-	if line := f.UnfinishedKeyChange; line != "" {
+	for _, line := range f.UnfinishedKeyChanges {
 		items = append(items, newItem("keys_unfinished", "stolen or lost keys may still work, because their replacement is unfinished",
 			remedy.Fix("to continue").WithCommandLine(line)))
 	}

@@ -3,7 +3,12 @@ package team
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/install/planehost"
@@ -19,6 +24,8 @@ type Incident struct {
 	IsFinished bool   `json:"finished,omitempty"`
 	// Command continues the run. Only the workstation's copy has it.
 	Command string `json:"command,omitempty"`
+
+	localPath string // set by LoadIncidents
 }
 
 // NewIncident returns a record with a new ID.
@@ -26,27 +33,84 @@ func NewIncident(theft *Theft) *Incident {
 	return &Incident{KeyChange: planehost.NewKeyChange(), Theft: theft}
 }
 
-func incidentPath(stateDir, planeURL string) string {
-	return filepath.Join(stateDir, "key-changes", secret.FromString(planeURL).Digest().Hex()[:16]+".json")
+// incidentStem returns the start of the paths of a plane's records. The record's ID follows, except in the one file of an older fleet.
+func incidentStem(stateDir, planeURL string) string {
+	return filepath.Join(stateDir, "key-changes", secret.FromString(planeURL).Digest().Hex()[:16])
 }
 
-// LoadIncidents returns this workstation's records for a plane.
-func LoadIncidents(stateDir, planeURL string) ([]*Incident, error) {
-	var r *Incident
-	if err := durable.ReadJSON(incidentPath(stateDir, planeURL), &r); err != nil || r == nil {
-		return nil, err
+// LoadIncidents returns this workstation's records for a plane. After an error, it also returns those that it could read.
+func LoadIncidents(stateDir, planeURL string) (incidents []*Incident, err error) {
+	dir, stem := filepath.Split(incidentStem(stateDir, planeURL))
+	files, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
 	}
-	return []*Incident{r}, nil
+
+	for _, file := range files {
+		if !strings.HasPrefix(file.Name(), stem) || filepath.Ext(file.Name()) != ".json" {
+			continue
+		}
+
+		r := &Incident{localPath: dir + file.Name()}
+		if readErr := durable.ReadJSON(r.localPath, r); readErr != nil {
+			err = readErr
+		} else if r.ID != "" {
+			incidents = append(incidents, r)
+		}
+	}
+	return incidents, err
 }
 
-// Save stores this workstation's copy.
+// Save stores this workstation's copy, and deletes its other records of the same theft.
 func (r *Incident) Save(stateDir, planeURL string) error {
-	path := incidentPath(stateDir, planeURL)
+	path := incidentStem(stateDir, planeURL) + "-" + r.ID + ".json"
 	text, err := json.Marshal(r)
 	if err := cmp.Or(err, durable.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
 		return err
 	}
-	return durable.WriteFile(path, text, 0o600)
+	if err := durable.WriteFile(path, text, 0o600); err != nil {
+		return err
+	}
+
+	return forgetIncidents(stateDir, planeURL, func(other *Incident) bool { return other.localPath != path && r.supersedes(other) })
+}
+
+func (r *Incident) supersedes(other *Incident) bool {
+	if r.ID == other.ID {
+		return true
+	}
+	if r.Theft == nil || other.Theft == nil {
+		return false
+	}
+
+	sorted := func(t *Theft) []string { return slices.Sorted(slices.Values(t.Keys)) }
+	coversServer := r.Old != nil || other.Old == nil
+	return coversServer && slices.Equal(sorted(r.Theft), sorted(other.Theft))
+}
+
+// ForgetEarlierReplacements deletes this workstation's records of fleet setup --new-keys, once r has begun to replace the same keys.
+func (r *Incident) ForgetEarlierReplacements(stateDir, planeURL string) error {
+	return forgetIncidents(stateDir, planeURL, func(other *Incident) bool { return other.Theft == nil && other.ID != r.ID })
+}
+
+func forgetIncidents(stateDir, planeURL string, matches func(*Incident) bool) (err error) {
+	all, _ := LoadIncidents(stateDir, planeURL) // a damaged record stays
+	for _, r := range all {
+		if matches(r) {
+			err = cmp.Or(err, durable.Remove(r.localPath))
+		}
+	}
+	return err
+}
+
+// Reopened returns the record with which a known theft starts to replace a server's keys. An ID names the directory of one set of new
+// keys, so it changes if this record has had such a set.
+func (r *Incident) Reopened() *Incident {
+	next := NewIncident(r.Theft)
+	if r.Old == nil {
+		next.ID = r.ID
+	}
+	return next
 }
 
 // ServerRecord returns the server's copy.

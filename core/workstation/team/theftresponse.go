@@ -55,11 +55,20 @@ func ChooseResponse(f TheftFacts) TheftResponse {
 	return TheftResponse{Kind: kind, Incident: r}
 }
 
-// findCovering returns the record that covers the removal, or nil.
+// onlyLocal leaves out the copies of the server's records, which may be outdated.
+func (f TheftFacts) onlyLocal() []*Incident {
+	return slices.DeleteFunc(slices.Clone(f.Local), func(local *Incident) bool {
+		return slices.ContainsFunc(f.OnServer, func(r *Incident) bool { return r.ID == local.ID })
+	})
+}
+
+// findCovering returns the record that covers the removal, or nil. In each place, an unfinished one comes first.
 func (f TheftFacts) findCovering() *Incident {
-	for _, r := range slices.Concat(f.OnServer, f.Local) {
-		if f.isCoveredBy(r) {
-			return r
+	for _, records := range [][]*Incident{f.OnServer, f.onlyLocal()} {
+		covering := slices.DeleteFunc(slices.Clone(records), func(r *Incident) bool { return !f.isCoveredBy(r) })
+		if len(covering) > 0 {
+			unfinished := slices.IndexFunc(covering, func(r *Incident) bool { return !r.IsFinished })
+			return covering[max(unfinished, 0)]
 		}
 	}
 	return nil

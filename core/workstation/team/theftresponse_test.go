@@ -27,7 +27,7 @@ func TestRunContinuesOnlyItsOwnTheft(t *testing.T) { // R63
 	waiting := &Incident{ID: "1", Theft: keyA}
 	finished := &Incident{ID: "1", Theft: keyA, IsFinished: true}
 	replacing := &Incident{ID: "1", Theft: keyA, Old: new(planehost.ServerKeys)}
-	eves := &Incident{ID: "2", Theft: &Theft{Member: "eve", Keys: []string{"E"}}}
+	eves := &Incident{ID: "2", IsFinished: true, Theft: &Theft{Member: "eve", Keys: []string{"E"}}}
 	only := func(r *Incident) []*Incident { return []*Incident{r} }
 
 	for _, row := range []struct {
@@ -46,6 +46,8 @@ func TestRunContinuesOnlyItsOwnTheft(t *testing.T) { // R63
 		{name: "the new key is already removed", former: "A B", facts: TheftFacts{Local: only(finished)}},
 		{name: "the old key is named again", key: "A", current: "B", former: "A", facts: TheftFacts{Local: only(finished)},
 			want: TheftResponse{Kind: ContinueTheft, Incident: finished}},
+		{name: "a later theft has finished", former: "A", facts: TheftFacts{Local: []*Incident{eves, replacing}, HasServer: true, OnServer: []*Incident{eves, replacing}},
+			want: TheftResponse{Kind: ContinueTheft, Incident: replacing}},
 		{name: "the server is added", former: "A", facts: TheftFacts{Local: only(finished), HasServer: true},
 			want: TheftResponse{Kind: PlanServer, Incident: finished}},
 		{name: "the server is left out", former: "A", facts: TheftFacts{Local: only(replacing)}, want: TheftResponse{Kind: NeedServer, Incident: replacing}},

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"path/filepath"
+	"slices"
 
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/planeclient"
@@ -41,6 +42,7 @@ type Server struct {
 	env              *installenv.Env
 	stateDir, planed string
 	operations       Operations
+	planned          *team.Incident // from Plan until Save
 	uninvited        team.FollowUps
 }
 
@@ -145,6 +147,7 @@ func (s *Server) Plan(ctx context.Context, r *team.Incident) (lines []string, er
 	if err != nil {
 		return nil, err
 	}
+	s.planned = r
 	r.Old = new(s.Keys.ServerKeys)
 	if r.Old.GateVersion, err = gateVersion(ctx, client); err != nil {
 		return nil, err
@@ -194,6 +197,15 @@ func (s *Server) Latest() *team.Incident {
 	return s.Incidents[0]
 }
 
+// Replacement returns the record whose replacement of the keys counts for r. That is the latest one: it replaces every key that r
+// would, and two sequences of steps must not interleave.
+func (s *Server) Replacement(r *team.Incident) *team.Incident {
+	if latest := s.Latest(); r.Old != nil && latest != nil && latest.Old != nil {
+		return latest
+	}
+	return r
+}
+
 // KeysDir returns the directory for the new keys.
 func (s *Server) KeysDir(r *team.Incident) string {
 	host, _ := planehost.SplitURL(s.PlaneURL)
@@ -206,10 +218,18 @@ func (s *Server) Save(ctx context.Context, r *team.Incident) error {
 	if err != nil {
 		return err
 	}
-	if err := s.SaveKeyRecord(ctx, s.planed, record); err != nil {
+
+	beginsReplacement := s.planned == r
+	if err := s.SaveKeyRecord(ctx, s.planed, record, beginsReplacement); err != nil {
 		return err
 	}
-	return r.Save(s.stateDir, s.PlaneURL)
+	if err := r.Save(s.stateDir, s.PlaneURL); err != nil || !beginsReplacement {
+		return err
+	}
+
+	s.planned = nil
+	s.Incidents = slices.Insert(s.Incidents, 0, r)
+	return r.ForgetEarlierReplacements(s.stateDir, s.PlaneURL)
 }
 
 // ConfirmPlan shows what a replacement of keys will do, and asks.
