@@ -144,6 +144,8 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 	switch response.Kind {
 	case team.NeedServer:
 		return fault.Usagef("the server's keys are still being replaced").WithSteps(t.continueStep())
+	case team.AskWhichTheft:
+		return t.errWhichTheft(response.OtherKeys)
 	case team.PlanServer:
 		t.record = t.record.Reopened()
 	case team.PlanNewTheft:
@@ -175,6 +177,21 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 
 	t.record.Command = t.call.RerunCommand()
 	return t.save(ctx)
+}
+
+func (t *theftRun) errWhichTheft(otherKeys []string) error {
+	theft := t.record.Theft
+	withKey := func(step remedy.Step, key string) remedy.Step {
+		return withRerunCommand(step, t.call.RerunCommand(command.WithFlagValue("key", key)))
+	}
+
+	steps := []remedy.Step{withKey(remedy.Fix("to repeat that run, and keep "+theft.Member+" in the team"), theft.Keys[0])}
+	for _, key := range otherKeys {
+		steps = append(steps, withKey(remedy.Remove("if the key "+key+" is stolen too"), key).Destroying("that key's access"))
+	}
+
+	return fault.New(fault.Refused, wire.CodeConflict,
+		"a run for %s finished after --since, so fleet cannot tell whether you mean their current keys; nothing was changed", theft.Member).WithSteps(steps...)
 }
 
 // openThefts returns this run's theft, and the server's other unfinished ones. None of their keys may log in while new keys are made.

@@ -40,6 +40,9 @@ func (t *theftRun) revoke(ctx context.Context) error {
 		return err
 	}
 
+	if !t.record.IsFinished {
+		t.record.FinishedAt = time.Now().UTC()
+	}
 	t.record.IsFinished = true
 	t.hasRevoked = true
 	if err := t.save(ctx); err != nil {

@@ -20,8 +20,9 @@ import (
 // a copy, and so has the server if the run was given one.
 type Incident struct {
 	planehost.KeyChange
-	Theft      *Theft `json:"theft,omitempty"` // nil if only the server's keys are replaced
-	IsFinished bool   `json:"finished,omitempty"`
+	Theft      *Theft    `json:"theft,omitempty"` // nil if only the server's keys are replaced
+	IsFinished bool      `json:"finished,omitempty"`
+	FinishedAt time.Time `json:"finished_at,omitzero"` // an older fleet does not set it
 	// Command continues the run. Only the workstation's copy has it.
 	Command string `json:"command,omitempty"`
 

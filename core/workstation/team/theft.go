@@ -30,6 +30,11 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*Theft, error) {
 	if err := v.Mode().RequireChain("fleet team stolen"); err != nil {
 		return nil, err
 	}
+
+	everyKey := (&Removal{MemberName: r.MemberName}).keysToRemove(v)
+	if len(everyKey) > 0 && slices.Equal(r.keysToRemove(v), everyKey) { // a member cannot stay without a key
+		r.Fingerprint = ""
+	}
 	list, keys, err := r.NextList(v, time.Now())
 	if err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package team
 
 import (
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -25,12 +26,14 @@ const (
 	ContinueTheft              // or repeat a finished run
 	PlanServer                 // the theft is known, but the user has not agreed to replace this server's keys yet
 	NeedServer                 // the run cannot continue without --server
+	AskWhichTheft              // the user may mean a finished run, or a theft of the member's other keys
 )
 
 // TheftResponse is the result of ChooseResponse.
 type TheftResponse struct {
-	Kind     ResponseKind
-	Incident *Incident // the earlier run, unless Kind is PlanNewTheft
+	Kind      ResponseKind
+	Incident  *Incident // the earlier run, unless Kind is PlanNewTheft
+	OtherKeys []string  // for AskWhichTheft: the member's keys that the earlier run has left
 }
 
 // ChooseResponse decides whether a run continues an earlier one. The server's records count first, because another administrator may
@@ -38,7 +41,7 @@ type TheftResponse struct {
 func ChooseResponse(f TheftFacts) TheftResponse {
 	r := f.findCovering()
 	if r == nil {
-		return TheftResponse{Kind: PlanNewTheft}
+		return f.respondWithoutRecord()
 	}
 
 	isOnServer := slices.Contains(f.OnServer, r)
@@ -53,6 +56,45 @@ func ChooseResponse(f TheftFacts) TheftResponse {
 		kind = NeedServer
 	}
 	return TheftResponse{Kind: kind, Incident: r}
+}
+
+// respondWithoutRecord handles keys that no record covers. If the time precedes the end of an earlier run for the same member, this may
+// be a repeat of that run, which must not remove the new laptop.
+func (f TheftFacts) respondWithoutRecord() TheftResponse {
+	var otherKeys []string
+	for _, key := range f.Removal.keysToRemove(f.Team) {
+		if _, held := f.Team.KeyHolder(key); held.AddedWithFingerprint == "" { // the others leave with the key that added them
+			otherKeys = append(otherKeys, key)
+		}
+	}
+
+	response := TheftResponse{Kind: PlanNewTheft}
+	if f.Removal.Fingerprint != "" || len(otherKeys) == 0 {
+		return response
+	}
+
+	latest := f.Removal.StolenAt
+	for _, r := range slices.Concat(f.OnServer, f.onlyLocal()) {
+		if r.Theft == nil || r.Theft.Member != f.Removal.MemberName || len(r.Theft.Keys) == 0 {
+			continue
+		}
+		if end := r.end(f.Team); !end.Before(latest) {
+			latest = end
+			response = TheftResponse{Kind: AskWhichTheft, Incident: r, OtherKeys: otherKeys}
+		}
+	}
+	return response
+}
+
+// end returns when the response to a theft finished. Without that time, the removal of its keys stands in for it.
+func (r *Incident) end(v *teamdir.View) time.Time {
+	end := r.FinishedAt
+	for _, former := range v.MemberList.FormerKeys {
+		if slices.Contains(r.Theft.Keys, former.Fingerprint) && former.RemovedAt.After(end) {
+			end = former.RemovedAt
+		}
+	}
+	return end
 }
 
 // onlyLocal leaves out the copies of the server's records, which may be outdated.

@@ -4,11 +4,14 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
+
+var removalTime = time.Date(2026, 1, 31, 8, 0, 0, 0, time.UTC)
 
 // teamOfDana returns a team in which dana has these keys, and has lost those.
 func teamOfDana(current, former string) *teamdir.View {
@@ -17,7 +20,7 @@ func teamOfDana(current, former string) *teamdir.View {
 		v.People[0].Keys = append(v.People[0].Keys, teamdir.Key{Fingerprint: key})
 	}
 	for key := range strings.FieldsSeq(former) {
-		v.MemberList.FormerKeys = append(v.MemberList.FormerKeys, teamlist.FormerKey{MemberName: "dana", Fingerprint: key})
+		v.MemberList.FormerKeys = append(v.MemberList.FormerKeys, teamlist.FormerKey{MemberName: "dana", Fingerprint: key, RemovedAt: removalTime})
 	}
 	return v
 }
@@ -25,7 +28,8 @@ func teamOfDana(current, former string) *teamdir.View {
 func TestRunContinuesOnlyItsOwnTheft(t *testing.T) { // R63
 	keyA := &Theft{Member: "dana", Keys: []string{"A"}}
 	waiting := &Incident{ID: "1", Theft: keyA}
-	finished := &Incident{ID: "1", Theft: keyA, IsFinished: true}
+	finished := &Incident{ID: "1", Theft: keyA, IsFinished: true, FinishedAt: removalTime.Add(time.Hour)}
+	released := &Incident{ID: "1", Theft: keyA, IsFinished: true}
 	replacing := &Incident{ID: "1", Theft: keyA, Old: new(planehost.ServerKeys)}
 	eves := &Incident{ID: "2", IsFinished: true, Theft: &Theft{Member: "eve", Keys: []string{"E"}}}
 	only := func(r *Incident) []*Incident { return []*Incident{r} }
@@ -33,6 +37,7 @@ func TestRunContinuesOnlyItsOwnTheft(t *testing.T) { // R63
 	for _, row := range []struct {
 		name, key, current, former string
 		facts                      TheftFacts
+		since                      time.Duration // after removalTime
 		want                       TheftResponse
 	}{
 		{name: "the first run", current: "A"},
@@ -42,7 +47,13 @@ func TestRunContinuesOnlyItsOwnTheft(t *testing.T) { // R63
 		{name: "added again while the run waits", current: "B", former: "A", facts: TheftFacts{Local: only(waiting)},
 			want: TheftResponse{Kind: ContinueTheft, Incident: waiting}},
 		{name: "the new key is named while the run waits", key: "B", current: "B", former: "A", facts: TheftFacts{Local: only(waiting)}},
-		{name: "added again after the run", current: "B", former: "A", facts: TheftFacts{Local: only(finished)}},
+		{name: "a theft after the run's end", current: "B", former: "A", since: 2 * time.Hour, facts: TheftFacts{Local: only(finished)}},
+		{name: "a time before the run's end", current: "B", former: "A", since: time.Minute, facts: TheftFacts{Local: only(finished)},
+			want: TheftResponse{Kind: AskWhichTheft, Incident: finished, OtherKeys: []string{"B"}}},
+		{name: "a time before an older fleet's run", current: "B", former: "A", since: -time.Minute, facts: TheftFacts{OnServer: only(released)},
+			want: TheftResponse{Kind: AskWhichTheft, Incident: released, OtherKeys: []string{"B"}}},
+		{name: "a theft after an older fleet's run", current: "B", former: "A", since: time.Minute, facts: TheftFacts{OnServer: only(released)}},
+		{name: "the new key is named after the run", key: "B", current: "B", former: "A", facts: TheftFacts{Local: only(finished)}},
 		{name: "the new key is already removed", former: "A B", facts: TheftFacts{Local: only(finished)}},
 		{name: "the old key is named again", key: "A", current: "B", former: "A", facts: TheftFacts{Local: only(finished)},
 			want: TheftResponse{Kind: ContinueTheft, Incident: finished}},
@@ -63,6 +74,7 @@ func TestRunContinuesOnlyItsOwnTheft(t *testing.T) { // R63
 			f.Team = teamOfDana(row.current, row.former)
 			f.Removal.MemberName = "dana"
 			f.Removal.Fingerprint = row.key
+			f.Removal.StolenAt = removalTime.Add(row.since)
 			if got := ChooseResponse(f); !reflect.DeepEqual(got, row.want) {
 				t.Errorf("got %+v, want %+v", got, row.want)
 			}
