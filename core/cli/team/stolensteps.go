@@ -18,12 +18,20 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
 // revoke runs all steps. One that fails or waits does not stop the others, once the member list has lost the keys.
 func (t *theftRun) revoke(ctx context.Context) error {
+	if t.server != nil {
+		// The removal may wait for machines. secureServer does this again, because until then the thief can add the keys back.
+		if err := t.closeServerLogins(ctx); err != nil && ctx.Err() == nil {
+			t.call.Notef("fleet: warning: %s", err)
+		}
+	}
+
 	removal := t.removeFromTeam(ctx)
 	if ctx.Err() != nil || t.isStillMember() {
 		return cmp.Or(removal, ctx.Err(), errors.New("the member list still has the keys"))
@@ -180,11 +188,13 @@ func (t *theftRun) deliver(ctx context.Context, r *removal) error {
 
 		r.Sync.SyncAuthorizedKeys = true
 		r.Sync.AuthorizedKeysSet = true
+		c.Notef("sending the member list, and waiting for the machines that are online; one that has just lost its network takes minutes to count as offline")
 		r.deliver(ctx, e, c, p)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 
+		c.Notef("waiting up to %s for the machines to confirm that they refuse the keys", signerReportsTimeout)
 		r.checkStaleAccess(ctx, c, p)
 		t.staleAccess = r.staleAccessFollowUps()
 		return nil
@@ -212,6 +222,7 @@ func (t *theftRun) stopRunningOrders(ctx context.Context) error {
 		var work authoredWork
 		err = work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, leavers)
 		for _, o := range work.runningOrders {
+			c.Notef("waiting for the order %s to stop", phrase.QualifiedOrderID(o))
 			err = worse(err, order.Stop(ctx, c, reach.OverLinks(), o))
 		}
 		return err

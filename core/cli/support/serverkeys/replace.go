@@ -26,6 +26,8 @@ import (
 const (
 	// rotationTimeout is how long one run waits for the machines that are online.
 	rotationTimeout = 10 * time.Minute
+	// waitNoteInterval is the shortest time between two messages about what a rotation waits for.
+	waitNoteInterval = 20 * time.Second
 	// maxKeySteps ends a run whose steps have no effect. A complete one has 13.
 	maxKeySteps = 40
 )
@@ -123,7 +125,7 @@ func (s *Server) rotate(ctx context.Context, request rotation.Request) error {
 		}
 
 		deps := factory.RotationDeps(c, p, client, "")
-		deps.OnProgress = func(wire.MaterialRotation) error { return nil }
+		deps.OnProgress = waitPrinter(c)
 		deps.CommandConfirming = func(urls []string) string {
 			words := []string{"fleet", "rotate", "ca", "--to", request.To}
 			for _, url := range urls {
@@ -137,7 +139,22 @@ func (s *Server) rotate(ctx context.Context, request rotation.Request) error {
 	})
 }
 
+// waitPrinter returns a rotation.Deps.OnProgress that says what a slow rotation is waiting for, and again when that changes.
+func waitPrinter(c *factory.Call) func(wire.MaterialRotation) error {
+	var last string
+	lastAt := time.Now()
+	return func(r wire.MaterialRotation) error {
+		if wait := rotation.DescribeWait(r); wait != last && time.Since(lastAt) >= waitNoteInterval {
+			c.Notef("  %s", wait)
+			last = wait
+			lastAt = time.Now()
+		}
+		return nil
+	}
+}
+
 func (s *Server) backUp(ctx context.Context, r *team.Incident) error {
+	s.env.Call.Notef("backing up the server")
 	if _, err := s.RunNightlyBackup(ctx, s.planed); err != nil {
 		return fmt.Errorf("cannot back up the server: %w", err)
 	}
