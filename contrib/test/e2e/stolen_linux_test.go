@@ -34,6 +34,8 @@ printf '[Service]\nEnvironment=PLANED_CHECK_INTERVAL=1s PLANED_TEST_FLOOR=200ms\
 	s.dana.must("fleet", w.setupLine(s.server, "--key", s.dana.key)...)
 	w.sh(s.server, "root", "mkdir -p /root/.ssh; echo '"+strings.TrimSpace(readMatching(t, s.dana.key+".pub"))+
 		"' | tee -a /root/.ssh/authorized_keys >>~dana/.ssh/authorized_keys")
+	w.sh(s.server, "root", `install -D -m 644 /root/.ssh/authorized_keys /etc/ssh/keys/dana
+printf 'Match User dana\nAuthorizedKeysFile .ssh/authorized_keys /etc/ssh/keys/%%u\nTrustedUserCAKeys /etc/ssh/ca.pub\n' >>/etc/ssh/sshd_config`)
 	s.dana.joinFromAdmission(s.kiosk, "kiosk")
 
 	s.ci = s.dana.newJob("ci", "--allow-script", w.saveScript("deploy.sh", "#!/bin/sh\n"), "--allow-files")
@@ -136,7 +138,7 @@ func TestStolenLaptopTakesOneCommand(t *testing.T) { // R63
 	}
 	s.mo.shows("keys_unfinished", "overview", "--json")
 	s.nothing(s.server, "root", "grep -lF '"+strings.Fields(readMatching(t, s.dana.key+".pub"))[1]+
-		"' /root/.ssh/authorized_keys ~dana/.ssh/authorized_keys /etc/fleet-depot/signers")
+		"' /root/.ssh/authorized_keys ~dana/.ssh/authorized_keys /etc/ssh/keys/dana /etc/fleet-depot/signers")
 
 	s.sh(s.kiosk, "root", "systemctl start fleet-agent@root")
 	s.poll("a colleague to finish", func() error {
@@ -147,6 +149,10 @@ func TestStolenLaptopTakesOneCommand(t *testing.T) { // R63
 	})
 	if exit != 0 || !strings.Contains(output, "\n  support's key SHA256:") {
 		t.Fatalf("got exit code %d, want 0 and a step for the accomplice's key:\n%s", exit, output)
+	}
+
+	if !strings.Contains(output, "TrustedUserCAKeys /etc/ssh/ca.pub") {
+		t.Errorf("want a step for the server's certificate authority:\n%s", output)
 	}
 
 	s.wantNewKeys(before)

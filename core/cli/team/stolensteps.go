@@ -295,6 +295,11 @@ func (t *theftRun) removeLogins(ctx context.Context, theft *team.Theft) error {
 			WithCommand("fleet help restore"))
 	}
 
+	if removed.UncheckedSources != nil {
+		t.followUps.Add(team.FollowUpf(team.AccessRemains, "The server's sshd may accept the keys through the following. If it does, revoke them there, and run").
+			WithCommand("fleet setup USER@HOST --new-keys").WithDetails(removed.UncheckedSources...))
+	}
+
 	if removed.UnchangedFiles != nil {
 		return fmt.Errorf("cannot write these files on the server, so remove the keys yourself: %s", strings.Join(removed.UnchangedFiles, ", "))
 	}
