@@ -63,6 +63,9 @@ func (r *removal) revoke(ctx context.Context, c *factory.Call, p *localstate.Pla
 	if r.planeErr == nil && !r.StolenAt.IsZero() {
 		r.planeErr = r.undoThiefAtPlane(ctx, c, p)
 	}
+	if r.planeErr == nil && !r.StolenAt.IsZero() {
+		r.quarantineAtPlane(ctx, c, p)
+	}
 	r.reSignWorkstation(ctx, c, deps)
 
 	r.removedKeys = r.LastRemovedKeys(p.Team())

@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // revokePlaneAccess revokes the member's access at the plane. It locks the member's user, or removes just the removed keys
@@ -196,6 +197,10 @@ func (r *removal) resetPlaneLabels(ctx context.Context, c *factory.Call, p *loca
 	for _, was := range before {
 		entry, err := p.TeamEntries().Get(was.ID)
 		if err != nil || entry.ID == "" || maps.Equal(entry.LabelsForPlane(), was.LabelsForPlane()) {
+			continue
+		}
+
+		if teamdir.IsQuarantined(entry.Labels) { // see quarantineAtPlane
 			continue
 		}
 

@@ -52,3 +52,15 @@ func (r *removal) undoThiefAtPlane(ctx context.Context, c *factory.Call, p *loca
 
 	return errors.New("the stolen keys keep granting new rights")
 }
+
+// quarantineAtPlane only warns of a failure, because selectors and releases go by the signed entries.
+func (r *removal) quarantineAtPlane(ctx context.Context, c *factory.Call, p *localstate.Plane) {
+	_, client, err := c.Factory.ConnectPlane()
+	if err == nil {
+		err = team.QuarantineAtPlane(ctx, p, client)
+	}
+	if err != nil {
+		r.followUps.Add(team.FollowUpf(team.AccessRemains,
+			"warning: the plane may still show the names and labels of the machines that a stolen key added; you can run this command again: %s", err))
+	}
+}

@@ -157,6 +157,7 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 		t.keepsTeamChanges = theft.HasNoHistory
 	}
 
+	t.record.AddLossesFrom(facts.Local)
 	theft := t.record.Theft
 	if opts.StolenAt.Before(theft.Since) { // the theft was earlier than it seemed
 		theft.Since = opts.StolenAt

@@ -60,6 +60,7 @@ func (t *theftRun) closingList(isFinished bool) team.FollowUps {
 		}
 
 		v := p.Team()
+		tasks.Add(team.QuarantineFollowUps(p, theft.Losses.Machines)...)
 		tasks.Add(theft.FollowUps(v)...)
 		tasks.Add(leaver{name: theft.Member}.followUps(p, true)...)
 

@@ -68,7 +68,7 @@ func (opts *syncOptions) recordDelivered(m lookup.Machine) {
 }
 
 // syncSelectionSpec says how fleet team sync selects machines.
-var syncSelectionSpec = fanout.CommandSpec{DryRunVerb: "give it the team's list", AllByDefault: true}
+var syncSelectionSpec = fanout.CommandSpec{DryRunVerb: "give it the team's list", AllByDefault: true, SelectsQuarantined: true}
 
 // RunOnAll is the last step of a command that the user has already agreed to.
 func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *localstate.Plane) error {

@@ -51,6 +51,8 @@ type CommandSpec struct {
 	NeedsMatch bool
 	// AllByDefault selects all machines if the command line selects none.
 	AllByDefault bool
+	// SelectsQuarantined lets selectors, patterns and --all match the machines that a stolen key added.
+	SelectsQuarantined bool
 	// IsTrailingArg, if set, reports whether an argument ends the machines. It and the further arguments go to
 	// Selection.TrailingArgs.
 	IsTrailingArg func(arg string) bool

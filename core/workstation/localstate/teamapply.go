@@ -221,6 +221,9 @@ func (s TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry,
 	if m.Name != "" && local.MachineName != "" {
 		changed.MachineName = m.Name
 	}
+	if teamdir.IsQuarantined(m.Labels) {
+		changed.MachineName = m.Name
+	}
 	if was.AudienceKey != "" && m.AudienceKey != "" && was.AudienceKey != m.AudienceKey {
 		changed.Value = m.AudienceKey
 	}

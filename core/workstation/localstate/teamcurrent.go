@@ -78,6 +78,9 @@ func (s MemberLists) MachineHasUnknownList(inForce *teamlist.Membership, machine
 		return false
 	}
 	entry, _ := s.plane.TeamEntries().Get(machine)
+	if teamdir.IsQuarantined(entry.Labels) { // a thief's machine could stop the team from signing anything
+		return false
+	}
 	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, SubjectMachineOrHost: machine})
 }
 

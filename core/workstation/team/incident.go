@@ -114,11 +114,28 @@ func (r *Incident) Reopened() *Incident {
 	return next
 }
 
-// ServerRecord returns the server's copy.
+// maxServerRecordBytes keeps a record below the limit of a command line on the server.
+const maxServerRecordBytes = 48 << 10
+
+// ServerRecord returns the server's copy. A thief decides how large the losses are, so it leaves them out if they do not fit.
 func (r Incident) ServerRecord() (planehost.KeyRecord, error) {
 	r.Command = ""
 	text, err := json.Marshal(r)
+	if len(text) > maxServerRecordBytes && r.Theft != nil {
+		r.Theft = new(*r.Theft)
+		r.Theft.Losses = Losses{}
+		text, err = json.Marshal(r)
+	}
 	return planehost.KeyRecord{ID: r.ID, JSON: text}, err
+}
+
+// AddLossesFrom completes a theft's record with the losses in this workstation's records of the same theft.
+func (r *Incident) AddLossesFrom(local []*Incident) {
+	for _, other := range local {
+		if other != r && other.Theft != nil && r.supersedes(other) {
+			r.Theft.Losses.Add(other.Theft.Losses)
+		}
+	}
 }
 
 // ParseIncidents is the inverse of Incident.ServerRecord.

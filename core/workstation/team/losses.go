@@ -11,11 +11,17 @@ import (
 // Losses is what a revert takes from the team, although it may have been honest work.
 type Losses struct {
 	// RestoreCommands give back the rights that a stolen key removed or restricted.
-	RestoreCommands []string `json:"restore,omitempty"`
+	RestoreCommands []string       `json:"restore,omitempty"`
+	Machines        []MachineClaim `json:"machines,omitempty"`
 }
 
 // Add adds the losses that l does not have yet.
 func (l *Losses) Add(more Losses) {
+	for _, claim := range more.Machines {
+		if !slices.ContainsFunc(l.Machines, func(c MachineClaim) bool { return c.ID == claim.ID }) {
+			l.Machines = append(l.Machines, claim)
+		}
+	}
 	for _, line := range more.RestoreCommands {
 		if !slices.Contains(l.RestoreCommands, line) {
 			l.RestoreCommands = append(l.RestoreCommands, line)
@@ -23,7 +29,7 @@ func (l *Losses) Add(more Losses) {
 	}
 }
 
-// FollowUps returns the tasks that recover the losses from the theft of a member's keys.
+// FollowUps returns the tasks that recover the losses from the theft of a member's keys. For the machines, see QuarantineFollowUps.
 func (l Losses) FollowUps(member string) (tasks FollowUps) {
 	if len(l.RestoreCommands) > 0 {
 		tasks.Add(FollowUpf(Broken, "%s's key removed or restricted these members. To undo that, only if the thief did it, run:", member).

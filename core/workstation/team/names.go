@@ -24,6 +24,7 @@ func (d *draft) proposeName(m *teamdir.Machine, link localstate.Link, audienceKe
 	v := d.plane.Team()
 	switch {
 	case m.Name != "": // the entry keeps its name
+	case teamdir.IsQuarantined(m.Labels): // the name that this workstation remembers came from a stolen key
 	case audienceKey.MachineName != "": // the user has named the machine when admitting it
 		d.userChosenNames[m.ID] = audienceKey.MachineName
 	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses

@@ -65,7 +65,8 @@ func (s MachineScope) Match(machines []teamdir.Machine) (chosen []teamdir.Machin
 			name = ""
 		}
 		matchesNames := len(s.Names) == 0 || names.Has(name, m.ID)
-		if !m.Deleted && match(m.Labels) && matchesNames {
+		isAvailable := !m.Deleted && !teamdir.IsQuarantined(m.Labels)
+		if isAvailable && match(m.Labels) && matchesNames {
 			chosen = append(chosen, m)
 		}
 	}

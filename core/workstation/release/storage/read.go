@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Read reads the named releases, or all of them if "names" is empty. It asks the plane before it lists the depot.
@@ -102,14 +103,14 @@ func releaseNames(objects []history.Object, seen []history.VersionMention) []str
 }
 
 // readMachines combines the plane's report with the signed names and labels from the team directory. It skips machines
-// that are not in the directory.
+// that are not in the directory, or are quarantined.
 func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*history.Machine, _ error) {
 	for _, row := range report.Machines {
 		entry, err := p.TeamEntries().Get(row.ID)
 		if err != nil {
 			return nil, err
 		}
-		if entry.ID == "" {
+		if entry.ID == "" || teamdir.IsQuarantined(entry.Labels) {
 			continue
 		}
 
@@ -132,7 +133,9 @@ func successorNamesOfAbsent(client *batch.Client, listed []*history.Machine) (ma
 	absent, deletedErr := client.Dirs.SuccessorNamesByDeletedID(client.Plane.Team())
 	entries, err := client.Plane.TeamEntries().All()
 	for _, e := range entries {
-		absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedByLabel], e.Name)
+		if !teamdir.IsQuarantined(e.Labels) {
+			absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedByLabel], e.Name)
+		}
 	}
 	for _, m := range listed {
 		delete(absent, m.ID)
