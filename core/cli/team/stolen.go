@@ -2,9 +2,7 @@ package team
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	gossh "golang.org/x/crypto/ssh"
@@ -17,9 +15,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -83,8 +81,8 @@ type theftRun struct {
 	stateDir string
 	planeURL string
 
-	keepsTeamChanges bool            // see team.Removal
-	shownLines       map[string]bool // of the reviews that the user has seen
+	review     *team.Review    // of the removal that is still to come
+	shownLines map[string]bool // of the reviews that the user has seen
 
 	// The steps leave these for the closing list.
 	followUps        team.FollowUps
@@ -140,6 +138,7 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 
 	response := team.ChooseResponse(facts)
 	deps := factory.TeamDeps(t.call, p, "")
+	deps.IsBrief = t.isBrief()
 	t.record = response.Incident
 	switch response.Kind {
 	case team.NeedServer:
@@ -149,12 +148,12 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 	case team.PlanServer:
 		t.record = t.record.Reopened()
 	case team.PlanNewTheft:
-		theft, err := team.PlanTheft(ctx, deps, opts.Removal)
+		theft, review, err := team.PlanTheft(ctx, deps, opts.Removal)
 		if err != nil {
 			return err
 		}
 		t.record = team.NewIncident(theft)
-		t.keepsTeamChanges = theft.HasNoHistory
+		t.review = review
 	}
 
 	t.record.AddLossesFrom(facts.Local)
@@ -164,14 +163,14 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 		theft.HasNoHistory = theft.HasNoHistory || !t.isStillMember()
 	}
 	if response.Kind != team.PlanNewTheft {
-		t.keepsTeamChanges, _ = theft.Replan(ctx, deps) // the removal reports the cause
+		t.review, _ = theft.Replan(ctx, deps) // the removal reports the cause
 	}
 
 	if err := t.refuseStolenLogin(); err != nil {
 		return err
 	}
 	if response.Kind != team.ContinueTheft {
-		if err := t.confirm(ctx, opts.yes); err != nil {
+		if err := t.confirm(ctx, p, opts.yes); err != nil {
 			return err
 		}
 	}
@@ -224,37 +223,7 @@ func (t *theftRun) refuseStolenLogin() error {
 	return nil
 }
 
-func (t *theftRun) confirm(ctx context.Context, yes bool) error {
-	theft := t.record.Theft
-	undone, kept := "the team and the plane", ""
-	if theft.HasNoHistory {
-		undone, kept = "the plane", "; their changes to the team stay"
-	}
-
-	lines := []string{
-		fmt.Sprintf("remove these keys of %s everywhere: %s", theft.Member, strings.Join(theft.Keys, ", ")),
-		"undo what they did to " + undone + " since " + printable.LocalTime(theft.Since) + ", and stop their orders" + kept,
-		"keep exactly the members' keys in each machine's authorized_keys from now on",
-	}
-	for _, added := range theft.AddedKeys {
-		lines = append(lines, "remove "+added.Member+"'s key "+added.Key+" from the team, because its access stems from a stolen key")
-	}
-	for _, job := range theft.Jobs {
-		lines = append(lines, "remove the key of "+job.Name+", which may have been made on the laptop")
-	}
-	for _, image := range theft.Images {
-		lines = append(lines, "retire the image "+image)
-	}
-
-	if t.server != nil {
-		more, err := t.server.Plan(ctx, t.record)
-		if err != nil {
-			return err
-		}
-		lines = slices.Concat(lines, []string{"remove the laptop's keys from every account on the server"}, more)
-	}
-	return serverkeys.ConfirmPlan(ctx, t.call, lines, yes)
-}
+func (t *theftRun) isBrief() bool { return !cmdflags.GlobalsOf(t.call.Call).Verbose }
 
 func (t *theftRun) save(ctx context.Context) error {
 	if t.server != nil {

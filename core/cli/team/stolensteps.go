@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
@@ -100,7 +99,7 @@ func (t *theftRun) removeFromTeam(ctx context.Context) error {
 
 	for _, request := range team.RemovalsOf(v, theft.Member, theft.Keys) {
 		request.StolenAt = theft.Since.Truncate(time.Second) // as in Theft.SinceFlagValue
-		request.KeepsTeamChanges = t.keepsTeamChanges
+		request.KeepsTeamChanges = t.review.KeepsTeamChanges
 		remove(request)
 	}
 
@@ -127,7 +126,7 @@ func (t *theftRun) removeFromTeam(ctx context.Context) error {
 // removeKeys returns nil if it has left the member list unchanged.
 func (t *theftRun) removeKeys(ctx context.Context, request team.Removal) (done *removal, err error) {
 	err = t.step(ctx, func(c *factory.Call, p *localstate.Plane) error {
-		r := &removal{Removal: request, isBrief: !cmdflags.GlobalsOf(c.Call).Verbose}
+		r := &removal{Removal: request, isBrief: t.isBrief()}
 		if err := r.revoke(ctx, c, p, func(review *team.Review) error { return t.acceptReview(ctx, c, review) }); err != nil {
 			return err
 		}

@@ -6,17 +6,41 @@ import (
 
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Losses is what a revert takes from the team, although it may have been honest work.
 type Losses struct {
 	// RestoreCommands give back the rights that a stolen key removed or restricted.
 	RestoreCommands []string       `json:"restore,omitempty"`
+	Keys            []LostKey      `json:"keys,omitempty"`
 	Machines        []MachineClaim `json:"machines,omitempty"`
+}
+
+// LostKey is another member's key that leaves the team because a stolen key added it.
+type LostKey struct {
+	Member   string `json:"member"`
+	Key      string `json:"key"`       // a fingerprint
+	AddAgain string `json:"add_again"` // the command that gives it the same rights
+}
+
+func lostKeys(v *teamdir.View, leaving []AddedKey, victim string) (lost []LostKey) {
+	listed := v.MemberList.Keys()
+	for _, added := range leaving {
+		if key, found := teamlist.FindKey(listed, added.Key); found && added.Member != victim {
+			lost = append(lost, LostKey{Member: added.Member, Key: added.Key, AddAgain: restoreCommands([]teamlist.Key{key})[0]})
+		}
+	}
+	return lost
 }
 
 // Add adds the losses that l does not have yet.
 func (l *Losses) Add(more Losses) {
+	for _, lost := range more.Keys {
+		if !slices.ContainsFunc(l.Keys, func(k LostKey) bool { return k.Key == lost.Key }) {
+			l.Keys = append(l.Keys, lost)
+		}
+	}
 	for _, claim := range more.Machines {
 		if !slices.ContainsFunc(l.Machines, func(c MachineClaim) bool { return c.ID == claim.ID }) {
 			l.Machines = append(l.Machines, claim)
@@ -30,7 +54,17 @@ func (l *Losses) Add(more Losses) {
 }
 
 // FollowUps returns the tasks that recover the losses from the theft of a member's keys. For the machines, see QuarantineFollowUps.
-func (l Losses) FollowUps(member string) (tasks FollowUps) {
+func (l Losses) FollowUps(v *teamdir.View, member string) (tasks FollowUps) {
+	removed := FollowUpf(Broken, "These keys were removed too, and may be the thief's. Add one again only after its owner has confirmed the fingerprint:")
+	for _, lost := range l.Keys {
+		if holder, _ := v.KeyHolder(lost.Key); holder == nil {
+			removed = removed.WithDetails(lost.Member+", "+lost.Key, "  "+lost.AddAgain)
+		}
+	}
+	if len(removed.Details) > 0 {
+		tasks.Add(removed)
+	}
+
 	if len(l.RestoreCommands) > 0 {
 		tasks.Add(FollowUpf(Broken, "%s's key removed or restricted these members. To undo that, only if the thief did it, run:", member).
 			WithDetails(l.RestoreCommands...))

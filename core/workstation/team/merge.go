@@ -78,7 +78,7 @@ func describeKeyChanges(was, next *teamlist.Roster) (lines []string) {
 	after := next.Keys()
 	for _, key := range before {
 		if _, stays := teamlist.FindKey(after, key.Fingerprint); !stays {
-			lines = append(lines, "remove "+key.Comment+" "+key.Fingerprint)
+			lines = append(lines, describeRemoval(key.Comment, key.Fingerprint))
 		}
 	}
 
@@ -97,6 +97,8 @@ func describeKeyChanges(was, next *teamlist.Roster) (lines []string) {
 
 	return lines
 }
+
+func describeRemoval(member, key string) string { return "remove " + member + " " + key }
 
 func describeKey(key teamlist.Key) string {
 	rights := "member"

@@ -56,7 +56,7 @@ type RemovalOutcome struct {
 
 // FollowUps returns the tasks for the administrator who removed the keys. v is the team as it is now.
 func (o RemovalOutcome) FollowUps(v *teamdir.View) FollowUps {
-	return slices.Concat(o.ListChangeOutcome.FollowUps(v, o.signer), o.Losses.FollowUps(o.member), o.ImageFollowUps())
+	return slices.Concat(o.ListChangeOutcome.FollowUps(v, o.signer), o.Losses.FollowUps(v, o.member), o.ImageFollowUps())
 }
 
 // ImageFollowUps returns a task for each of the ExposedImages.

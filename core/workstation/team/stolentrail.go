@@ -187,3 +187,50 @@ func (u Undo) Apply(ctx context.Context, out Printer, client *planeclient.Client
 	}
 	return nil
 }
+
+// DescribePlaneLosses says what the removal will take away at the plane, if nothing changes until then. v is the team with the keys.
+func (t *Theft) DescribePlaneLosses(ctx context.Context, client *planeclient.Client, v *teamdir.View) (lines []string, err error) {
+	persons, err := client.Persons(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	leaving := t.AllKeys()
+	after := &teamdir.View{MemberList: v.MemberList}
+	for _, person := range v.People {
+		person.Keys = slices.DeleteFunc(slices.Clone(person.Keys), func(key teamdir.Key) bool { return slices.Contains(leaving, key.Fingerprint) })
+		after.People = append(after.People, person)
+	}
+
+	trail, err := ReadTrail(ctx, client, after, t.Keys, t.Since)
+	if err != nil {
+		return nil, err
+	}
+
+	undo := trail.Plan(persons)
+	for _, p := range persons.Persons {
+		isLeaving := func(key wire.PersonKey) bool { return slices.Contains(leaving, key.Fingerprint) }
+		isDeparting := slices.ContainsFunc(p.Keys, isLeaving) && len(membersOfPlaneUser(after, p)) == 0
+		isLetIn := slices.ContainsFunc(undo.Lock, func(locked wire.Person) bool { return locked.Name == p.Name })
+		if !p.Locked && (isDeparting || isLetIn) {
+			lines = append(lines, "lock "+p.Name+", and revoke their waiting orders, unused admissions and tokens: "+cmp.Or(strings.Join(p.TokenNames, ", "), "none"))
+		}
+
+		for _, key := range undo.RemoveKeys[p.Name] {
+			if !isDeparting {
+				lines = append(lines, "remove the login key "+key+" of "+p.Name)
+			}
+		}
+		if role := undo.LowerRoles[p.Name]; role != "" {
+			lines = append(lines, "give "+p.Name+" the role "+role+" again")
+		}
+	}
+
+	for _, name := range undo.Tokens {
+		lines = append(lines, "revoke the token "+name)
+	}
+	for _, name := range undo.Invitations {
+		lines = append(lines, "revoke the invitation for "+name)
+	}
+	return lines, nil
+}

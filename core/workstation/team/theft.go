@@ -15,20 +15,21 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// PlanTheft returns what was on a member's laptop. The removal re-signs the records that show it, so call PlanTheft first.
-func PlanTheft(ctx context.Context, deps Deps, r Removal) (*Theft, error) {
+// PlanTheft returns what was on a member's laptop, and what its removal will do to the team. The removal re-signs the records that
+// show it, so call PlanTheft first.
+func PlanTheft(ctx context.Context, deps Deps, r Removal) (*Theft, *Review, error) {
 	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer editor.Close()
 
 	v := &editor.Accepted.View
 	if err := editor.RequireAdmin(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if err := v.Mode().RequireChain("fleet team stolen"); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	everyKey := (&Removal{MemberName: r.MemberName}).keysToRemove(v)
@@ -37,7 +38,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*Theft, error) {
 	}
 	list, keys, err := r.NextList(v, time.Now())
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	theft := &Theft{Member: r.MemberName, Since: r.StolenAt, Keys: append(keys, r.AlreadyRemovedKeys(v)...)}
@@ -46,7 +47,7 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*Theft, error) {
 		theft.WasAdmin = member.Admin
 	}
 	if slices.Contains(theft.Keys, editor.signerFingerprint) {
-		return nil, errOwnKeyStolen(r.MemberName)
+		return nil, nil, errOwnKeyStolen(r.MemberName)
 	}
 
 	introduced := editor.Accepted.KeysIntroducedBy(theft.Keys)
@@ -63,12 +64,33 @@ func PlanTheft(ctx context.Context, deps Deps, r Removal) (*Theft, error) {
 
 	if !theft.HasNoHistory {
 		if err := planRevert(editor, r, list.Roster, theft); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 
 	theft.Images = r.liveImages(editor)
-	return theft, nil
+	if len(keys) == 0 {
+		return theft, new(Review), nil
+	}
+
+	review, err := r.reviewTheft(editor, list.Roster, theft)
+	return theft, review, err
+}
+
+// reviewTheft returns the review that the removal will have, unless the team changes meanwhile.
+func (r Removal) reviewTheft(editor *Editor, roster teamlist.Roster, theft *Theft) (*Review, error) {
+	r.StolenAt = r.StolenAt.Truncate(time.Second) // as in Theft.SinceFlagValue
+	r.KeepsTeamChanges = theft.HasNoHistory
+	plan, err := r.planDistrust(editor, roster)
+	if err != nil {
+		return nil, err
+	}
+
+	theft.Losses.Keys = lostKeys(&editor.Accepted.View, theft.AddedKeys, theft.Member)
+	review := r.reviewOf(editor, plan)
+	review.KeepsTeamChanges = r.KeepsTeamChanges
+	review.addOrigins(editor, theft.AllKeys())
+	return review, nil
 }
 
 // planRevert sets theft.AddedKeys, and theft.HasNoHistory if this user cannot revert the team's changes by time.
@@ -153,20 +175,20 @@ func RemovalsOf(v *teamdir.View, member string, keys []string) (removals []Remov
 }
 
 // Replan completes the plan of a theft whose keys are still in the team, because this run may be on another workstation, or have an
-// earlier time. It reports whether the removal must keep the thief's changes to the team.
-func (t *Theft) Replan(ctx context.Context, deps Deps) (keepsChanges bool, err error) {
+// earlier time. The review is never nil.
+func (t *Theft) Replan(ctx context.Context, deps Deps) (*Review, error) {
 	v := deps.Plane.Team()
 	removals := RemovalsOf(v, t.Member, t.Keys)
 	first := slices.IndexFunc(removals, func(r Removal) bool { return len(r.keysToRemove(v)) > 0 })
 	if first < 0 {
-		return false, nil
+		return new(Review), nil
 	}
 
 	r := removals[first]
 	r.StolenAt = t.Since
-	now, err := PlanTheft(ctx, deps, r)
+	now, review, err := PlanTheft(ctx, deps, r)
 	if err != nil {
-		return false, err
+		return new(Review), err
 	}
 
 	t.IsOnlyAdmin = now.IsOnlyAdmin
@@ -176,5 +198,6 @@ func (t *Theft) Replan(ctx context.Context, deps Deps) (keepsChanges bool, err e
 			t.AddedKeys = append(t.AddedKeys, added)
 		}
 	}
-	return now.HasNoHistory, nil
+	t.Losses.Add(now.Losses)
+	return review, nil
 }

@@ -44,7 +44,10 @@ func (t *Theft) FollowUps(v *teamdir.View) (tasks FollowUps) {
 	for _, job := range t.Jobs {
 		tasks.Add(FollowUpf(Broken, "Make a new key where %s runs, and add it", job.Name).WithCommand(job.AddAgain))
 	}
-	tasks.Add(t.Losses.FollowUps(t.Member)...)
+
+	losses := t.Losses // a job's key may have been on the laptop, so it must not come back
+	losses.Keys = slices.DeleteFunc(slices.Clone(losses.Keys), func(lost LostKey) bool { return slices.Contains(t.LaptopKeys(), lost.Key) })
+	tasks.Add(losses.FollowUps(v, t.Member)...)
 
 	since := t.SinceFlagValue()
 	return append(tasks,

@@ -1,6 +1,7 @@
 package teamdir
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"maps"
@@ -157,4 +158,38 @@ func (r *AcceptanceLog) StateAt(a *AcceptedState, t time.Time) (*AcceptedState, 
 	}
 	const noCheckout = os.DevNull
 	return ReadAndVerify(noCheckout, stateFromFiles(View{Chain: &ChainView{CurrentListPin: a.View.Chain.IdentityDigest}}, files))
+}
+
+// KeyOrigin says how a key came into the team.
+type KeyOrigin struct {
+	AddedBy    string    // a fingerprint; empty if unknown
+	ReceivedAt time.Time // by this workstation, because a signer can backdate a change
+}
+
+// OriginOf returns the origin of a key that is in the team.
+func (r *AcceptanceLog) OriginOf(a *AcceptedState, fingerprint string) (origin KeyOrigin) {
+	if _, key := a.View.KeyHolder(fingerprint); key != nil && key.AddedWithFingerprint != "" {
+		origin.AddedBy = key.AddedWithFingerprint
+		signer, _ := teamlist.ParseSignerLine(key.SignerLine) // it is a line of an accepted file
+		for name, f := range a.Chain.SignedFilesByPath {
+			if filepath.Dir(name) == PeopleDir && bytes.Contains(f.SignedText(), []byte(signer.PublicKey)) {
+				origin.ReceivedAt = r.Files[f.TextDigest()].AcceptedAt
+			}
+		}
+		return origin
+	}
+
+	hasKey := func(s *teamlist.SignedList) bool {
+		_, found := teamlist.FindKey(s.Keys(), fingerprint)
+		return found
+	}
+
+	s := a.Chain.listsInForce.CurrentList
+	for {
+		i := slices.IndexFunc(s.PreviousDigests, func(d teamlist.Digest) bool { return hasKey(a.Chain.listChain.List(d)) })
+		if i < 0 {
+			return KeyOrigin{AddedBy: s.SignerFingerprint, ReceivedAt: r.Files[s.Digest].AcceptedAt}
+		}
+		s = a.Chain.listChain.List(s.PreviousDigests[i])
+	}
 }
