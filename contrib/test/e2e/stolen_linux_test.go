@@ -200,7 +200,11 @@ echo Environment=PLANED_GATE_TOKEN_FILE=/var/lib/fleet/gate.token >>/etc/systemd
 systemctl daemon-reload; systemctl restart planed`)
 
 	before := w.sh(s.server, "root", serverKeys+" gate.token")
-	s.dana.shows("The server has new keys", w.setupLine(s.server, "--new-keys")...)
+	replaced := s.dana.run("fleet", w.setupLine(s.server, "--new-keys")...)
+	recovery := regexp.MustCompile(`fleet (team recover \S+ --pin \S+)\n$`).FindStringSubmatch(replaced.err)
+	if replaced.exit != 0 || recovery == nil || !strings.Contains(replaced.err, "The server has new keys") {
+		t.Fatalf("got %s, want new keys, and the recovery command at the end", replaced)
+	}
 	if strings.Contains(before, w.sh(s.server, "root", "cd /var/lib/fleet; sha256sum gate.token")) {
 		t.Error("the gate token is unchanged")
 	}
@@ -210,7 +214,6 @@ systemctl daemon-reload; systemctl restart planed`)
 	}
 
 	// The new laptop has no history, and the server now counts as one with replicas.
-	recovery := regexp.MustCompile(`fleet (team recover \S+ --pin \S+)`).FindStringSubmatch(s.dana.run("fleet", "team", "backup").String())
 	s.since = "1h"
 	laptop := w.newComputer("laptop")
 	laptop.must("fleet", append(strings.Fields(recovery[1]), "--key", s.dana.key)...)

@@ -59,6 +59,7 @@ func (opts *setupOptions) runNewKeys(ctx context.Context, e *installenv.Env, c *
 		return err
 	}
 
-	followups.Print(c.Call, "The server has new keys. What is left for you:", s.FollowUps(r).ByUrgency())
+	tasks := append(s.FollowUps(r).ByUrgency(), teamcli.RecoveryFollowUps(c, true)...)
+	followups.Print(c.Call, "The server has new keys. What is left for you:", tasks)
 	return c.PrintResult(setupDoc{Schema: schemaSetup, PlaneURL: s.PlaneURL, DepotURL: s.DepotURL, KeysDir: s.KeysDir(r)}, nil, nil)
 }

@@ -56,3 +56,15 @@ func writeInvitation(ctx context.Context, c *factory.Call, member, path string) 
 	file := &invitationFile{path: path, member: member}
 	return file.grantLoginAndWrite(ctx, c, p)
 }
+
+// RecoveryFollowUps is team.RecoveryFollowUps for the state that a command's steps have left. It belongs at the end of the output.
+func RecoveryFollowUps(c *factory.Call, isPinFinal bool) (tasks team.FollowUps) {
+	_ = teamautosave.WithCurrentState(c.Call, func(c *factory.Call) error { // the steps have reported the error
+		p, err := c.Factory.Plane()
+		if err == nil {
+			tasks = team.RecoveryFollowUps(c.Factory.Dirs, p, isPinFinal)
+		}
+		return err
+	})
+	return tasks
+}

@@ -73,5 +73,7 @@ func (t *theftRun) closingList(isFinished bool) team.FollowUps {
 	if t.server != nil && isFinished {
 		tasks.Add(t.server.FollowUps(t.server.Replacement(t.record))...)
 	}
-	return tasks.ByUrgency()
+
+	isPinFinal := t.record.Old == nil || t.record.IsFinished
+	return append(tasks.ByUrgency(), RecoveryFollowUps(t.call, isPinFinal)...)
 }

@@ -142,8 +142,9 @@ func (f *Factory) teamDeps(c *command.Call, p *localstate.Plane, key *keyring.So
 		UpdateTeamSettings: func(v *teamdir.View, change func(*localstate.TeamSettings)) error {
 			return f.UpdateTeamSettings(p, v, change)
 		},
-		AcceptedCache:      &f.teamViews.lastRead,
-		CheckBeforeSigning: func(ctx context.Context) error { return f.checkMemberListBeforeEdit(ctx, p) },
+		DefersRecoveryAdvice: f.DefersRecoveryAdvice,
+		AcceptedCache:        &f.teamViews.lastRead,
+		CheckBeforeSigning:   func(ctx context.Context) error { return f.checkMemberListBeforeEdit(ctx, p) },
 	}
 }
 

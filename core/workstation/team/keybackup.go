@@ -77,7 +77,7 @@ func (m *mirror) reconcileKeyBackup(ctx context.Context, deps Deps) {
 		if m.depotLocation != depotOf(v) { // the team is moving, and the printed command must name the depot that has the backup
 			return
 		}
-		if err = m.storeKeyBackup(ctx, deps); err == nil && !facts.exists {
+		if err = m.storeKeyBackup(ctx, deps); err == nil && !facts.exists && !deps.DefersRecoveryAdvice {
 			printRecoveryAdvice(deps)
 		}
 	case withdrawBackup:
@@ -97,6 +97,30 @@ func printRecoveryAdvice(deps Deps) {
 	deps.Notef("While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key. To opt out: fleet team backup --off")
 	deps.Notef("Save your private key file and this command, which sets up a new workstation:")
 	deps.Notef("  %s", printable.ShellCommand("fleet", "team", "recover", at.URL, "--pin", at.Pin))
+}
+
+// RecoveryFollowUps has the recovery command, if the user is a sole administrator with a key backup. While the depot's pin is about to
+// change, it only says how to get that command.
+func RecoveryFollowUps(dirs localstate.Dirs, p *localstate.Plane, isPinFinal bool) FollowUps {
+	v := p.Team()
+	if v == nil || CheckKeyBackupEligible(v, p.Login().KeyFingerprint()) != nil {
+		return nil
+	}
+
+	state, err := dirs.TeamStateDir(v.MemberList.TeamID)
+	isDeclined := localstate.Exists(filepath.Join(state, declinedFile)) || localstate.Exists(filepath.Join(state, declineSeenFile))
+	if err != nil || isDeclined {
+		return nil
+	}
+
+	const backup = "While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key."
+	if !isPinFinal {
+		return FollowUps{FollowUpf(Routine, "%s This run will change the recovery command. For the current one", backup).WithCommand("fleet team backup")}
+	}
+
+	at := v.Settings.Depot
+	return FollowUps{FollowUpf(Routine, "%s Save your private key file and this command, which replaces any earlier one", backup).
+		WithCommand(printable.ShellCommand("fleet", "team", "recover", at.URL, "--pin", at.Pin))}
 }
 
 // storeKeyBackup uploads a backup for the user's login key, and deletes the backups for the user's removed keys.

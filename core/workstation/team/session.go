@@ -43,6 +43,8 @@ type Deps struct {
 	AcceptedCache *atomic.Pointer[teamdir.AcceptedState]
 	// PrefersGit makes a new or upgraded team share its directory through git instead of the depot.
 	PrefersGit bool
+	// DefersRecoveryAdvice keeps a sync from printing the recovery command, for a command that ends with RecoveryFollowUps.
+	DefersRecoveryAdvice bool
 	// NoKeyBackup turns off the key backup when creating a team.
 	NoKeyBackup bool
 }

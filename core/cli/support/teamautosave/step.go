@@ -53,6 +53,7 @@ func WithCurrentState(c *command.Call, read func(*factory.Call) error) error {
 	defer fresh.Close()
 
 	fresh.IgnoreCAPin() // the command has checked it, and a step may have replaced the root since
+	fresh.DefersRecoveryAdvice = true
 	call.Resources = fresh
 	return read(factory.CallOf(&call))
 }
