@@ -401,7 +401,8 @@ func (c *Client) unreachableError(err error) error {
 		e.Hint = foreignIssuerHint(cert) + "; otherwise use the URL that was given to planed init"
 	case errors.As(err, &unknown):
 		e.Code = "plane_untrusted"
-		e.Hint = "the certificate is not signed by this plane's root CA, so this may be a different server; if the root has changed, log in again with --ca-pin"
+		e.Hint = "the certificate is not signed by this plane's root CA, so this may be a different server; if the root has changed, log in again with --ca-pin\n" +
+			NewInvitationHint
 	case errors.As(err, &host):
 		e.Code = "plane_untrusted"
 		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"

@@ -126,7 +126,7 @@ func verifyPinnedRoot(chain []*x509.Certificate, want [sha256.Size]byte, host st
 	}
 
 	if root == nil {
-		hint := "this may be a different server; compare the pin with the output of planed init"
+		hint := "this may be a different server; compare the pin with the output of planed init\n" + NewInvitationHint
 		if !planecert.HasPlaneIssuerName(chain[0]) {
 			hint = foreignIssuerHint(chain[0]) + "; otherwise " + hint
 		}
@@ -183,3 +183,6 @@ func HasRoot(roots, one string) bool {
 		}
 	}
 }
+
+// NewInvitationHint is for a server with an unknown key. That server may be an impostor, so the invitation must come from a person.
+const NewInvitationHint = "only if your administrator confirms that the server's keys were replaced, get a new invitation from them, and run: fleet login --invite-file FILE"

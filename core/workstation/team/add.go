@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -23,7 +24,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 	list := v.MemberList.Clone()
 	if list.Member(a.MemberName) == nil {
 		if len(keys) == 0 {
-			return list, errNoMember(a.MemberName)
+			return list, errNoMember(&v.MemberList.Roster, a.MemberName)
 		}
 		list.Members = append(list.Members, teamlist.Member{Name: a.MemberName})
 	}
@@ -59,7 +60,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 func (a Addition) WithCurrentLimits(roster *teamlist.Roster, named []wire.Signer) (keys []wire.Signer, _ error) {
 	listed := ListedKeys(roster, a.MemberName)
 	if len(listed) == 0 {
-		return nil, errNoMember(a.MemberName)
+		return nil, errNoMember(roster, a.MemberName)
 	}
 
 	rightsDiffer := slices.ContainsFunc(listed, func(key teamlist.Key) bool { return !key.SameRights(listed[0].Signer) })
@@ -129,6 +130,11 @@ func matchesKeyLine(fingerprint string) func(line string) bool {
 	}
 }
 
-func errNoMember(name string) error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithSteps(remedy.Inspect("to list the members", "team", "status"))
+func errNoMember(roster *teamlist.Roster, name string) error {
+	var members []string
+	for _, member := range roster.Members {
+		members = append(members, member.Name)
+	}
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q; its members are %s", name, phrase.JoinNamesTruncated(members)).
+		WithSteps(remedy.Inspect("to list their keys", "team", "status"))
 }

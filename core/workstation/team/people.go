@@ -110,7 +110,7 @@ type LoginGrant struct {
 func PlanLoginGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons []wire.Person, demote bool) (LoginGrant, error) {
 	i := slices.IndexFunc(v.People, func(p teamdir.Person) bool { return p.Name == name })
 	if i < 0 {
-		return LoginGrant{}, errNoMember(name)
+		return LoginGrant{}, errNoMember(&v.MemberList.Roster, name)
 	}
 
 	member := v.People[i]

@@ -35,7 +35,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.MemberName, r.Fingerprint).
 			WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 	default:
-		return list, nil, errNoMember(r.MemberName)
+		return list, nil, errNoMember(&v.MemberList.Roster, r.MemberName)
 	}
 
 	list = v.MemberList.Clone()
