@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/protocol/orderformat"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 )
 
@@ -16,8 +14,8 @@ func TestDistrustQuarantinesOnlyNewMachines(t *testing.T) { // R46, R49
 	ada.pull(dana)
 	since := dana.clock
 
-	key := orderformat.AudienceKeyFromIdentity(wire.Identity{})
-	late := strings.Replace(db, db[2:6], "zzzz", 1)
+	key := strings.Repeat("ab", 32) + "." + ada.own.PublicKey()
+	const late = "m_ccccccccccccccccccccccccca"
 	ada.edit(late, func(m *Machine) {
 		m.Name = "kiosk"
 		m.AudienceKey = key
