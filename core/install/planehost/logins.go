@@ -13,7 +13,8 @@ import (
 // keyFileFunctions edits files of authorized keys. $keys has the stolen fingerprints, one in a line.
 //
 // Root edits a file only if no other account can change it or any part of its path, because that account could redirect root's write.
-// Any other file is edited with the rights of its account, or of its owner if the account is root.
+// Any other file is edited with the rights of its account, or of its owner if the account is root. That owner may be unable to open
+// the file, so root reads it first.
 const keyFileFunctions = `filter='set -e; file=$(readlink -f "$1"); found= kept=
 ! grep -q "^[^#]*cert-authority" "$file" || echo "unchecked a certificate authority in $1"
 while IFS= read -r line || [ -n "$line" ]; do
@@ -37,12 +38,15 @@ root_controls() (
 )
 clean() {
   [ -f "$1" ] || return 0
-  editor=$account mode=write
+  editor=$account
   if root_controls "$1"; then editor=root
-  elif [ "$uid" = 0 ]; then editor=$(stat -L -c %U "$1"); [ "$(stat -L -c %u "$1")" != 0 ] || mode=read
+  elif [ "$uid" = 0 ]; then
+    if sh -c "$filter" sh "$1" "$keys" read </dev/null; then return 0; fi
+    [ "$(stat -L -c %u "$1")" != 0 ] || { echo "stays $1"; return 0; }
+    editor=$(stat -L -c %U "$1")
   else runuser -u "$account" -- test -r "$1" </dev/null || return 0
   fi
-  runuser -u "$editor" -- sh -c "$filter" sh "$1" "$keys" "$mode" </dev/null || echo "stays $1"
+  runuser -u "$editor" -- sh -c "$filter" sh "$1" "$keys" write </dev/null || echo "stays $1"
 }
 `
 
