@@ -212,7 +212,8 @@ func (s *Server) KeysDir(r *team.Incident) string {
 	return filepath.Join(s.env.Call.Getenv("HOME"), "fleet-keys", host+"-"+r.ID)
 }
 
-// Save stores a record on the server, and then on this workstation.
+// Save stores a record on the server, and then on this workstation. Only a record that begins a replacement needs the server's copy
+// first: any other may be all that remains of a theft's losses.
 func (s *Server) Save(ctx context.Context, r *team.Incident) error {
 	record, err := r.ServerRecord()
 	if err != nil {
@@ -220,10 +221,14 @@ func (s *Server) Save(ctx context.Context, r *team.Incident) error {
 	}
 
 	beginsReplacement := s.planned == r
-	if err := s.SaveKeyRecord(ctx, s.planed, record, beginsReplacement); err != nil {
+	err = s.SaveKeyRecord(ctx, s.planed, record, beginsReplacement)
+	if !beginsReplacement {
+		return cmp.Or(err, r.Save(s.stateDir, s.PlaneURL))
+	}
+	if err != nil {
 		return err
 	}
-	if err := r.Save(s.stateDir, s.PlaneURL); err != nil || !beginsReplacement {
+	if err := r.Save(s.stateDir, s.PlaneURL); err != nil {
 		return err
 	}
 
