@@ -72,7 +72,7 @@ name the stolen one with --key. fleet then cannot undo the changes to the team, 
 	}
 }
 
-// theftRun is one run of the command. planehost.KeyChange has the invariants.
+// theftRun is one run of the command. Its record, a team.Incident, lets another run continue it.
 type theftRun struct {
 	build    installenv.Build
 	call     *factory.Call
@@ -144,7 +144,7 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 	case team.NeedServer:
 		return fault.Usagef("the server's keys are still being replaced").WithSteps(t.continueStep())
 	case team.AskWhichTheft:
-		return t.errWhichTheft(response.OtherKeys)
+		return t.errWhichTheft(opts.MemberName, response)
 	case team.PlanServer:
 		t.record = t.record.Reopened()
 	case team.PlanNewTheft:
@@ -179,19 +179,24 @@ func (t *theftRun) continueOrPlan(ctx context.Context, p *localstate.Plane, opts
 	return t.save(ctx)
 }
 
-func (t *theftRun) errWhichTheft(otherKeys []string) error {
-	theft := t.record.Theft
+func (t *theftRun) errWhichTheft(member string, response team.TheftResponse) error {
 	withKey := func(step remedy.Step, key string) remedy.Step {
 		return withRerunCommand(step, t.call.RerunCommand(command.WithFlagValue("key", key)))
 	}
 
-	steps := []remedy.Step{withKey(remedy.Fix("to repeat that run, and keep "+theft.Member+" in the team"), theft.Keys[0])}
-	for _, key := range otherKeys {
+	event, keep := "a run for "+member+" finished", "to repeat that run, and keep "+member+" in the team"
+	if response.Incident == nil { // the thief may have replaced the key
+		event = "a key of " + member + " was removed or replaced"
+		keep = "if " + member + " confirms the fingerprints of all current keys, keep " + member + " in the team"
+	}
+
+	steps := []remedy.Step{withKey(remedy.Fix(keep), response.FormerKey)}
+	for _, key := range response.OtherKeys {
 		steps = append(steps, withKey(remedy.Remove("if the key "+key+" is stolen too"), key).Destroying("that key's access"))
 	}
 
 	return fault.New(fault.Refused, wire.CodeConflict,
-		"a run for %s finished after --since, so fleet cannot tell whether you mean their current keys; nothing was changed", theft.Member).WithSteps(steps...)
+		"%s after --since, so fleet cannot tell whether you mean their current keys; nothing was changed", event).WithSteps(steps...)
 }
 
 // openThefts returns this run's theft, and the server's other unfinished ones. None of their keys may log in while new keys are made.

@@ -26,14 +26,17 @@ const (
 	ContinueTheft              // or repeat a finished run
 	PlanServer                 // the theft is known, but the user has not agreed to replace this server's keys yet
 	NeedServer                 // the run cannot continue without --server
-	AskWhichTheft              // the user may mean a finished run, or a theft of the member's other keys
+	AskWhichTheft              // the user may mean keys that are already removed, or a theft of the member's other keys
 )
 
 // TheftResponse is the result of ChooseResponse.
 type TheftResponse struct {
-	Kind      ResponseKind
-	Incident  *Incident // the earlier run, unless Kind is PlanNewTheft
-	OtherKeys []string  // for AskWhichTheft: the member's keys that the earlier run has left
+	Kind ResponseKind
+	// Incident is the earlier run. It is nil for PlanNewTheft, and for AskWhichTheft if only the member list shows a removal.
+	Incident *Incident
+	// For AskWhichTheft, FormerKey is a key that is already removed, and OtherKeys are those that the member has now.
+	FormerKey string
+	OtherKeys []string
 }
 
 // ChooseResponse decides whether a run continues an earlier one. The server's records count first, because another administrator may
@@ -59,7 +62,8 @@ func ChooseResponse(f TheftFacts) TheftResponse {
 }
 
 // respondWithoutRecord handles keys that no record covers. If the time precedes the end of an earlier run for the same member, this may
-// be a repeat of that run, which must not remove the new laptop.
+// be a repeat of that run, which must not remove the new laptop. A colleague's run leaves no record here, so any removal of the member's
+// keys counts too.
 func (f TheftFacts) respondWithoutRecord() TheftResponse {
 	var otherKeys []string
 	for _, key := range f.Removal.keysToRemove(f.Team) {
@@ -80,7 +84,17 @@ func (f TheftFacts) respondWithoutRecord() TheftResponse {
 		}
 		if end := r.end(f.Team); !end.Before(latest) {
 			latest = end
-			response = TheftResponse{Kind: AskWhichTheft, Incident: r, OtherKeys: otherKeys}
+			response = TheftResponse{Kind: AskWhichTheft, Incident: r, FormerKey: r.Theft.Keys[0], OtherKeys: otherKeys}
+		}
+	}
+	if response.Kind == AskWhichTheft {
+		return response
+	}
+
+	for _, former := range f.Team.MemberList.FormerKeys {
+		if former.MemberName == f.Removal.MemberName && !former.RemovedAt.Before(latest) {
+			latest = former.RemovedAt
+			response = TheftResponse{Kind: AskWhichTheft, FormerKey: former.Fingerprint, OtherKeys: otherKeys}
 		}
 	}
 	return response
