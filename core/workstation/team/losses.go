@@ -42,8 +42,10 @@ func (l *Losses) Add(more Losses) {
 		}
 	}
 	for _, claim := range more.Machines {
-		if !slices.ContainsFunc(l.Machines, func(c MachineClaim) bool { return c.ID == claim.ID }) {
+		if i := slices.IndexFunc(l.Machines, func(c MachineClaim) bool { return c.ID == claim.ID }); i < 0 {
 			l.Machines = append(l.Machines, claim)
+		} else if claim.HasReplacedKey { // the thief can act between two runs
+			l.Machines[i].HasReplacedKey = true
 		}
 	}
 	for _, line := range more.RestoreCommands {

@@ -19,11 +19,13 @@ type MachineClaim struct {
 	ID     string   `json:"id"`
 	Name   string   `json:"name,omitempty"`
 	Labels []string `json:"labels,omitempty"` // as KEY=VALUE
+	// HasReplacedKey is as in teamdir.QuarantinedMachine.
+	HasReplacedKey bool `json:"replaced_key,omitempty"`
 }
 
 // claimOf leaves out malformed labels, because the user may be asked to sign them.
-func claimOf(m teamdir.Machine) MachineClaim {
-	claim := MachineClaim{ID: m.ID, Name: m.Name}
+func claimOf(m teamdir.QuarantinedMachine) MachineClaim {
+	claim := MachineClaim{ID: m.ID, Name: m.Name, HasReplacedKey: m.HasReplacedKey}
 	labels := localstate.TeamEntry{Labels: m.Labels}.LabelsForPlane()
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		isMark := key == naming.UnconfirmedLabel && teamdir.IsQuarantined(labels)
@@ -41,17 +43,56 @@ func (c MachineClaim) displayName() string {
 	return c.Name + " (" + c.ID + ")"
 }
 
+// splitLabels separates the labels that control fleet itself, such as a freeze, which nobody should sign on a thief's word. A machine
+// that was unconfirmed before stays so.
+func (c MachineClaim) splitLabels() (restored, withheld []string) {
+	for _, pair := range c.Labels {
+		if key, _, _ := strings.Cut(pair, "="); naming.IsOwnLabel(key) && key != naming.UnconfirmedLabel {
+			withheld = append(withheld, pair)
+		} else {
+			restored = append(restored, pair)
+		}
+	}
+	return restored, withheld
+}
+
 // confirmCommand ends the quarantine last, so that it stays if another machine has the name.
-func (c MachineClaim) confirmCommand() string {
-	label := slices.Concat([]string{"fleet", "label", c.ID}, c.Labels)
-	if !slices.ContainsFunc(c.Labels, func(pair string) bool { return strings.HasPrefix(pair, naming.UnconfirmedLabel+"=") }) {
+func confirmCommand(id, name string, labels []string) string {
+	label := slices.Concat([]string{"fleet", "label", id}, labels)
+	if !slices.ContainsFunc(labels, func(pair string) bool { return strings.HasPrefix(pair, naming.UnconfirmedLabel+"=") }) {
 		label = append(label, naming.UnconfirmedLabel+"-")
 	}
 
-	if c.Name == "" {
+	if name == "" {
 		return printable.ShellCommand(label...)
 	}
-	return printable.ShellCommand("fleet", "rename", c.ID, c.Name) + " && " + printable.ShellCommand(label...)
+	return printable.ShellCommand("fleet", "rename", id, name) + " && " + printable.ShellCommand(label...)
+}
+
+// choices returns the lines that name the machine, and say how to end its quarantine.
+func (c MachineClaim) choices() []string {
+	if c.HasReplacedKey {
+		return []string{c.displayName(),
+			"  a stolen key replaced its keys, so do not confirm it; if it is yours, delete it and admit it again", deleteChoice(c.ID)}
+	}
+
+	restored, withheld := c.splitLabels()
+	lines := []string{c.displayName()}
+	if len(withheld) > 0 {
+		lines = append(lines, "  it also had these labels; add those that you want to the command: "+printable.ShellCommand(withheld...))
+	}
+	return append(lines, "  to confirm it: "+confirmCommand(c.ID, c.Name, restored), deleteChoice(c.ID))
+}
+
+// choicesWithoutClaim is for a machine that an earlier command quarantined.
+func choicesWithoutClaim(id string) []string {
+	return []string{id,
+		"  its name and labels are unknown; the first removal printed them, or said not to confirm it",
+		"  to confirm it, fill in: " + confirmCommand(id, "NAME", []string{"KEY=VALUE"}), deleteChoice(id)}
+}
+
+func deleteChoice(id string) string {
+	return "  to delete it: " + printable.ShellCommand("fleet", "delete", id)
 }
 
 func quarantinedEntries(p *localstate.Plane) ([]localstate.TeamEntry, error) {
@@ -73,12 +114,14 @@ func QuarantineFollowUps(p *localstate.Plane, claims []MachineClaim) FollowUps {
 		claimsByID[claim.ID] = claim
 	}
 
-	task := FollowUpf(Broken, "A stolen key added these machines, so only orders to their IDs reach them. Confirm one only if you know it, and its labels:")
+	task := FollowUpf(AccessRemains, "A stolen key added these machines. An older fleet still sends them releases and --all orders, "+
+		"so confirm or delete them first. Confirm one only if you know it, and its labels:")
 	for _, e := range entries {
-		claim := claimsByID[e.ID]
-		claim.ID = e.ID
-		task.Details = append(task.Details, claim.displayName(),
-			"  to confirm it: "+claim.confirmCommand(), "  to delete it: "+printable.ShellCommand("fleet", "delete", e.ID))
+		if claim, isKnown := claimsByID[e.ID]; isKnown {
+			task.Details = append(task.Details, claim.choices()...)
+		} else {
+			task.Details = append(task.Details, choicesWithoutClaim(e.ID)...)
+		}
 	}
 	return FollowUps{task}
 }
