@@ -123,7 +123,7 @@ func (t *theftRun) removeFromTeam(ctx context.Context) error {
 	return err
 }
 
-// removeKeys returns nil if it has left the member list unchanged.
+// removeKeys returns the removal, even if the keys were already gone. It returns a nil removal if it could not take them out of the list.
 func (t *theftRun) removeKeys(ctx context.Context, request team.Removal) (done *removal, err error) {
 	err = t.step(ctx, func(c *factory.Call, p *localstate.Plane) error {
 		r := &removal{Removal: request, isBrief: t.isBrief()}

@@ -116,7 +116,7 @@ func (r *Removal) reviewOf(editor *Editor, plan *teamdir.DistrustPlan) *Review {
 
 	var withheld []string
 	for _, key := range plan.WithheldKeys {
-		withheld = append(withheld, "member "+key.Comment+": rights of the key "+key.Fingerprint)
+		withheld = append(withheld, "member "+key.Comment+": the key "+key.Fingerprint+" does not get its rights back")
 	}
 
 	printSection(review, "The next member list makes these changes:", changes)
