@@ -133,7 +133,8 @@ func TestStolenLaptopTakesOneCommand(t *testing.T) { // R63
 	if exit != fault.NotYet || kills < 3 || !strings.Contains(output, "offline machines, unless you delete them: kiosk") {
 		t.Fatalf("got exit code %d after %d kills, want to wait for the kiosk:\n%s", exit, kills, output)
 	}
-	if before, _, _ := strings.Cut(output, "sending the member list"); !strings.Contains(before, "removed the keys from /root/.ssh/authorized_keys") {
+	beforeWait, _, found := strings.Cut(output, "sending the member list")
+	if !found || !strings.Contains(beforeWait, "removed the keys from /root/.ssh/authorized_keys") {
 		t.Errorf("want the server closed before fleet waits for a machine:\n%s", output)
 	}
 	s.mo.shows("keys_unfinished", "overview", "--json")
