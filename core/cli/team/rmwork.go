@@ -29,7 +29,7 @@ type authoredWork struct {
 }
 
 // cancelAuthoredOrders cancels the waiting orders with work that the removed keys have written, even if another key has signed the
-// order. It sets r.work, also after an error.
+// order. It sets r.work even after an error.
 func (r *removal) cancelAuthoredOrders(ctx context.Context, c *factory.Call) error {
 	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrderOptions.SignKeyFile)
 	if err != nil {
