@@ -186,7 +186,7 @@ proxy = paramiko.SSHConfig.from_path("home/.local/state/fleet/ssh/fleet.conf").l
 client = paramiko.SSHClient()
 client.set_missing_host_key_policy(paramiko.AutoAddPolicy())
 client.connect("desk.fleet", username="erin", pkey=paramiko.ECDSAKey.generate(), sock=paramiko.ProxyCommand(proxy), auth_timeout=200, banner_timeout=200)
-_, out, _ = client.exec_command("trap 'echo terminated; exit' TERM; id -un; read line")
+stdin, out, _ = client.exec_command("trap 'echo terminated; exit' TERM; id -un; read line")  # deleting stdin would send EOF
 print(out.readline(), end="")
 signal = paramiko.Message()
 signal.add_byte(paramiko.common.cMSG_CHANNEL_REQUEST).add_int(out.channel.remote_chanid).add_string("signal").add_boolean(False).add_string("TERM")
