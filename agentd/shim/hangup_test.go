@@ -184,3 +184,36 @@ func TestLastFramesCountAfterFailedWrite(t *testing.T) {
 		})
 	}
 }
+
+// brokenAfterFirstWrite is a connection whose other end stops reading after the first write.
+type brokenAfterFirstWrite struct {
+	net.Conn
+	hasWritten bool
+}
+
+func (c *brokenAfterFirstWrite) Write(b []byte) (int, error) {
+	if c.hasWritten {
+		return 0, syscall.EPIPE
+	}
+	c.hasWritten = true
+	return len(b), nil
+}
+
+func TestLastFramesCountAfterUndeliveredExit(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		s := newLimitedTestSession(t, dir)
+		s.exit = new(frame.ExitStatus)
+		close(s.exited)
+
+		near, far := net.Pipe()
+		defer near.Close()
+		s.serve(&brokenAfterFirstWrite{Conn: far})
+		near.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{}))
+		synctest.Wait()
+
+		if _, err := near.Write(frame.AppendOffset(nil, frame.Ack, math.MaxInt64)); err != nil {
+			t.Errorf("the session host did not read that its client leaves: %v", err)
+		}
+	})
+}
