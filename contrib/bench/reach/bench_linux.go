@@ -125,7 +125,7 @@ func with(ctx context.Context, bin string, part func(context.Context, *bench) er
 	}
 	defer os.RemoveAll(dir)
 
-	b := &bench{lab: l, dir: dir, bin: bin, pace: []string{"--test-floor", "500ms", "--check-interval", "2s"}}
+	b := &bench{lab: l, dir: dir, bin: bin, login: godebug(), pace: []string{"--test-floor", "500ms", "--check-interval", "2s"}}
 	defer b.stop()
 	return part(ctx, b)
 }
@@ -205,9 +205,12 @@ func (b *bench) cmd(name string, args ...string) *exec.Cmd {
 		name = filepath.Join(b.bin, name)
 	}
 	c := exec.Command(name, args...)
-	c.Env = []string{"HOME=" + b.dir + "/home", "PATH=" + b.bin + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1", "LANG=C.UTF-8"}
+	c.Env = []string{"HOME=" + b.dir + "/home", "PATH=" + b.bin + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1", "LANG=C.UTF-8", godebug()}
 	return c
 }
+
+// godebug returns this process's GODEBUG as K=V, so that a setting such as cpu.sha=off applies to the measured programs.
+func godebug() string { return "GODEBUG=" + os.Getenv("GODEBUG") }
 
 func (b *bench) do(name string, args ...string) error {
 	if out, err := b.cmd(name, args...).CombinedOutput(); err != nil {
