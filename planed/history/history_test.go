@@ -38,6 +38,42 @@ func TestPeriodWhoseEndWasMissedIsDropped(t *testing.T) {
 	}
 }
 
+func TestPluginChangesAreEvents(t *testing.T) {
+	with := func(plugins ...wire.MachinePlugin) MachineSnapshot {
+		return SnapshotOf(&machine.Row{Reported: machine.Reported{Version: "1.4.0", VendorPlugins: plugins}})
+	}
+	acme := func(version, hash string) wire.MachinePlugin {
+		return wire.MachinePlugin{Name: "probe-acme", Version: version, SHA256: hash}
+	}
+
+	for _, test := range []struct {
+		name          string
+		before, after MachineSnapshot
+		want          string
+	}{
+		{"first check-in", SnapshotOf(&machine.Row{}), with(acme("1.0", "a")), ""},
+		{"unchanged", with(acme("1.0", "a")), with(acme("1.0", "a")), ""},
+		{"added", with(), with(acme("1.0", "a")), "probe-acme=1.0"},
+		{"added without a version", with(), with(acme("", "a")), "probe-acme=unknown"},
+		{"upgraded", with(acme("1.0", "a")), with(acme("2.0", "b")), "probe-acme=2.0, was 1.0"},
+		{"rebuilt", with(acme("1.0", "a")), with(acme("1.0", "b")), "probe-acme=1.0, was another build"},
+		{"removed", with(acme("1.0", "a")), with(), "probe-acme removed, was 1.0"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			var want []Entry
+			if test.want != "" {
+				want = []Entry{{Kind: wire.EventPlugin, AtUnix: start.Unix(), Detail: test.want}}
+			}
+
+			var log Log
+			log.RecordSnapshotChanges(test.before, test.after, start)
+			if differs := test.before.Differs(test.after); !slices.Equal(log.Entries, want) || differs != (want != nil) {
+				t.Errorf("got %v (Differs: %v), want %v", log.Entries, differs, want)
+			}
+		})
+	}
+}
+
 func TestFailedUpdateIsEvent(t *testing.T) {
 	till := order.Extra{Release: &wire.ReleaseMark{Name: "till", Version: "v2"}}
 	var log Log

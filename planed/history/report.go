@@ -20,6 +20,7 @@ type MachineSnapshot struct {
 	agentRollbackReason string            // why the machine has returned to its previous agent, or ""
 	versionByRelease    map[string]string // the versions, by name
 	problemDetailByKind map[string]string // the details of the present states, by wire.Event.Kind
+	pluginByName        map[string]wire.MachinePlugin
 }
 
 // SnapshotOf returns a copy of what the machine has last reported.
@@ -27,6 +28,11 @@ func SnapshotOf(row *machine.Row) MachineSnapshot {
 	r := MachineSnapshot{agentVersion: row.Reported.Version, versionByRelease: map[string]string{}, problemDetailByKind: map[string]string{}}
 	for _, release := range row.Reported.Releases {
 		r.versionByRelease[release.Name] = release.Version
+	}
+
+	r.pluginByName = map[string]wire.MachinePlugin{}
+	for _, p := range row.Reported.VendorPlugins {
+		r.pluginByName[p.Name] = p
 	}
 
 	add := func(kind, detail string) {
@@ -48,13 +54,18 @@ func SnapshotOf(row *machine.Row) MachineSnapshot {
 
 // Differs reports whether the change to a later report is an event.
 func (r MachineSnapshot) Differs(later MachineSnapshot) bool {
-	return r.agentVersionChanged(later) || r.hasNewAgentRollback(later) ||
+	return r.agentVersionChanged(later) || r.hasNewAgentRollback(later) || r.pluginsChanged(later) ||
 		!maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
 }
 
 // agentVersionChanged is false for a machine's first check-in.
 func (r MachineSnapshot) agentVersionChanged(later MachineSnapshot) bool {
 	return r.agentVersion != "" && r.agentVersion != later.agentVersion
+}
+
+// pluginsChanged is false for a machine's first check-in.
+func (r MachineSnapshot) pluginsChanged(later MachineSnapshot) bool {
+	return r.agentVersion != "" && !maps.Equal(r.pluginByName, later.pluginByName)
 }
 
 func (r MachineSnapshot) hasNewAgentRollback(later MachineSnapshot) bool {
@@ -104,6 +115,9 @@ func (l *Log) RecordSnapshotChanges(before, after MachineSnapshot, now time.Time
 	if before.agentVersionChanged(after) {
 		l.add(Entry{Kind: wire.EventAgent, AtUnix: at, Detail: after.agentVersion + ", was " + before.agentVersion})
 	}
+	if before.pluginsChanged(after) {
+		l.recordPluginChanges(before.pluginByName, after.pluginByName, at)
+	}
 	if before.hasNewAgentRollback(after) {
 		l.recordFailedAgentUpdate("agent: "+after.agentRollbackReason, at)
 	}
@@ -125,6 +139,29 @@ func (l *Log) RecordSnapshotChanges(before, after MachineSnapshot, now time.Time
 		if detail != "" {
 			l.add(Entry{Kind: kind, PeriodOpen: true, AtUnix: at, Detail: detail})
 		}
+	}
+}
+
+func (l *Log) recordPluginChanges(before, after map[string]wire.MachinePlugin, at int64) {
+	versionOf := func(p wire.MachinePlugin) string {
+		if p.Name == "" {
+			return ""
+		}
+		return cmp.Or(p.Version, "unknown")
+	}
+
+	names := maps.Clone(before)
+	maps.Copy(names, after)
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if before[name].SHA256 == after[name].SHA256 {
+			continue
+		}
+
+		was, now := versionOf(before[name]), versionOf(after[name])
+		if was == now {
+			was = "another build"
+		}
+		l.add(Entry{Kind: wire.EventPlugin, AtUnix: at, Detail: describeVersionChange(name, was, now)})
 	}
 }
 

@@ -31,8 +31,8 @@ func eventsCommand() *command.Command {
 		Summary:   "list past outages, health changes and version changes",
 		Help: `The events absent, unhealthy, blocked and plane_down are periods with a duration. An absence
 lasts from the machine's last check-in until it returns. A period that began before --since is
-listed in full. The events release and agent are version changes, and update_failed is a failed
-update.
+listed in full. The events release, agent and plugin are version changes, and update_failed is a
+failed update.
 
 A date means the start of that day in local time, so January is --since 2026-01-01 --until
 2026-02-01. The list includes devices that the selected machines replaced. A label selects such a

@@ -19,6 +19,7 @@ const (
 	EventPlaneDown = "plane_down"
 	EventRelease   = "release" // the version of a release has changed
 	EventAgent     = "agent"   // the version of the agent has changed
+	EventPlugin    = "plugin"  // a vendor's plugin was added, replaced or removed
 	// EventUpdateFailed means that a version of a release or of the agent has failed on the machine.
 	EventUpdateFailed = "update_failed"
 	EventDeleted      = "deleted" // the last event of a machine
