@@ -24,7 +24,7 @@ type column struct {
 	value func(*wire.Machine) string // returns "" if the machine has no value
 }
 
-// plainColumns holds every column except linkColumns, label.KEY, fact.KEY and release.NAME.
+// plainColumns holds every column except linkColumns, label.KEY, fact.KEY, release.NAME and plugin.KIND-NAME.
 var plainColumns = map[string]func(*wire.Machine) string{
 	"name":      func(m *wire.Machine) string { return phrase.MachineNameOrID(m.Name, m.ID) },
 	"id":        func(m *wire.Machine) string { return m.ID },
@@ -39,6 +39,7 @@ var plainColumns = map[string]func(*wire.Machine) string{
 	"labels":    func(m *wire.Machine) string { return phrase.FormatPairs(m.Labels) },
 	"facts":     func(m *wire.Machine) string { return phrase.FormatPairs(m.Facts) },
 	"releases":  formatReleaseVersions,
+	"plugins":   formatPluginVersions,
 	"blockers":  blockerCodes,
 
 	"cpus":        capacityColumn(func(c *wire.Capacity) string { return strconv.Itoa(c.CPUs) }),
@@ -85,6 +86,16 @@ func formatReleaseVersions(m *wire.Machine) string {
 	return phrase.FormatPairs(versions)
 }
 
+func pluginVersions(m *wire.Machine) map[string]string {
+	versions := map[string]string{}
+	for _, p := range m.Agent.VendorPlugins {
+		versions[p.Name] = cmp.Or(p.Version, "unknown")
+	}
+	return versions
+}
+
+func formatPluginVersions(m *wire.Machine) string { return phrase.FormatPairs(pluginVersions(m)) }
+
 // parseColumns reads the value of a flag: the names of columns, separated by commas.
 func (l listLayout) parseColumns(flag, names string) ([]column, error) {
 	var columns []column
@@ -101,7 +112,7 @@ func (l listLayout) parseColumns(flag, names string) ([]column, error) {
 			known := slices.AppendSeq(slices.Collect(maps.Keys(plainColumns)), maps.Keys(linkColumns))
 			slices.Sort(known)
 			return nil, fault.Usagef("%s: unknown column %q", flag, name).
-				WithHint("the columns are %s, label.KEY, fact.KEY and release.NAME", strings.Join(known, ", "))
+				WithHint("the columns are %s, label.KEY, fact.KEY, release.NAME and plugin.KIND-NAME", strings.Join(known, ", "))
 		}
 		columns = append(columns, column{name: name, value: value})
 	}
@@ -120,6 +131,8 @@ func columnValueFunc(name string) func(*wire.Machine) string {
 		return func(m *wire.Machine) string { return m.Facts[key] }
 	case kind == "release":
 		return func(m *wire.Machine) string { return m.Release(key).Version }
+	case kind == "plugin" && wire.IsMachinePluginName(key):
+		return func(m *wire.Machine) string { return pluginVersions(m)[key] }
 	}
 
 	return nil
