@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -73,7 +74,8 @@ func TestLongListsWorkAcrossVersions(t *testing.T) {
 		if err := json.Unmarshal([]byte(w.must(fleet, "ls", "--json", "--owner", "mo")), &list); err != nil || len(list.Machines) != machines/2 {
 			t.Errorf("round %d: mo has %d machines: %v", round, len(list.Machines), err)
 		}
-		if w.must(fleet, "audit", "--json", "--since", "1h") != w.must(oldFleet, "audit", "--json") {
+		addedField := regexp.MustCompile(`,\s+"machine_id": "\w+"`)
+		if addedField.ReplaceAllString(w.must(fleet, "audit", "--json", "--since", "1h"), "") != w.must(oldFleet, "audit", "--json") {
 			t.Errorf("round %d: the audit logs differ", round)
 		}
 

@@ -70,15 +70,43 @@ func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 	}
 
 	names := machineNames{}
-	out := termtable.NewLongList(c.Call, func(entries []wire.AuditEntry) *termtable.Grid {
+	out := termtable.NewLongList(c.Call, func(entries []printedEntry) *termtable.Grid {
 		names.resolveMissing(ctx, client, entries)
 		return auditGrid(entries, names)
 	})
 	setHead := func(head wire.AuditHead) {
-		out.Envelope = wire.Audit{Schema: wire.SchemaAudit, Head: head, Entries: []wire.AuditEntry{}}
+		out.Envelope = printedLog{Audit: wire.Audit{Schema: wire.SchemaAudit, Head: head}, Entries: []printedEntry{}}
 	}
-	err = client.EachAuditEntryUpToHead(ctx, filter, setHead, out.Add)
+	err = client.EachAuditEntryUpToHead(ctx, filter, setHead, func(e *wire.AuditEntry, memory int) error {
+		return out.Add(&printedEntry{AuditEntry: *e, MachineID: machineOf(e)}, memory)
+	})
 	return out.Finish(err, "no entries")
+}
+
+// printedLog is the output of fleet audit --json.
+type printedLog struct {
+	wire.Audit
+	// Entries has the selected entries, the earliest first.
+	Entries []printedEntry `json:"entries"`
+}
+
+// printedEntry is an entry with the fields that fleet derives from it. They are not part of wire.AuditEntry, all of whose fields
+// are hashed.
+type printedEntry struct {
+	wire.AuditEntry
+	// MachineID is the ID of the machine in "subject", or else of the one in "actor". It is absent if neither is a machine.
+	// It is not covered by "hash".
+	MachineID string `json:"machine_id,omitempty"`
+}
+
+// machineOf returns printedEntry.MachineID.
+func machineOf(e *wire.AuditEntry) string {
+	for _, party := range []string{e.Subject, e.Actor} {
+		if id, isMachine := strings.CutPrefix(party, machinePrefix); isMachine {
+			return id
+		}
+	}
+	return ""
 }
 
 // machinePrefix begins an actor or a subject that is a machine.
@@ -88,7 +116,7 @@ const machinePrefix = "machine:"
 type machineNames map[string]string
 
 // resolveMissing looks up the names of the machines that the entries mention. If that fails, the table shows their IDs.
-func (n machineNames) resolveMissing(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
+func (n machineNames) resolveMissing(ctx context.Context, client *planeclient.Client, entries []printedEntry) {
 	var ids []string
 	for _, e := range entries {
 		for _, party := range []string{e.Actor, e.Subject} {
@@ -108,7 +136,7 @@ func (n machineNames) resolveMissing(ctx context.Context, client *planeclient.Cl
 
 // auditGrid formats audit entries as a table. It shows a machine's ID instead of its name if the name is missing or not
 // unique.
-func auditGrid(entries []wire.AuditEntry, names machineNames) *termtable.Grid {
+func auditGrid(entries []printedEntry, names machineNames) *termtable.Grid {
 	bearers := map[string]int{}
 	for _, name := range names {
 		bearers[name]++

@@ -9,13 +9,17 @@ import (
 )
 
 func TestTablesAtDifferentWidths(t *testing.T) {
-	clitest.GoldenTable(t, "grid-audit", auditGrid(clitest.AuditChain(2), nil))
+	var entries []printedEntry
+	for _, e := range clitest.AuditChain(2) {
+		entries = append(entries, printedEntry{AuditEntry: e})
+	}
+	clitest.GoldenTable(t, "grid-audit", auditGrid(entries, nil))
 }
 
 func TestTimesInDetailsHaveFormOfTable(t *testing.T) {
 	at := time.Date(2027, 1, 4, 23, 41, 39, 0, time.Local)
 	entry := wire.AuditEntry{Detail: map[string]string{"expires": wire.Time{Time: at}.String(), "role": "owner"}}
-	row := auditGrid([]wire.AuditEntry{entry}, nil).Rows[0]
+	row := auditGrid([]printedEntry{{AuditEntry: entry}}, nil).Rows[0]
 	if got, want := row[len(row)-1].Text, "expires=2027-01-04 23:41:39,role=owner"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
