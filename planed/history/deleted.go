@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// The limits on the histories of deleted machines. Beyond the last two, the earliest deletions go first.
+// The limits on the histories of deleted machines. Beyond the last two, the machines without events go first, and then the
+// earliest deletions.
 const (
 	DeletedRetention   = 400 * 24 * time.Hour
 	maxDeletedMachines = 10_000
@@ -20,44 +21,67 @@ const (
 type Deleted struct {
 	Machine wire.FormerMachine `json:"machine"`
 	Log     Log                `json:"log"`
+	Last    *lastReport        `json:"last,omitempty"` // nil if an older planed deleted the machine
 }
 
 // Close ends a machine's history. row is the machine just before its deletion.
 func (l Log) Close(row *machine.Row, now time.Time) Deleted {
 	present := SnapshotOf(row)
+	report := l.lastReportOf(row, now)
 	l.DropContradictedPeriods(present)
 	l.OpenMissingPeriods(present, row.LastCheckIn)
 	for _, kind := range []string{wire.EventAbsent, wire.EventUnhealthy, wire.EventBlocked} {
 		l.endPeriod(kind, now.Unix())
 	}
 
-	if len(l.Entries) > 0 { // short-lived machines without events must not displace the others
+	if len(l.Entries) > 0 || present.hasJoined {
 		l.add(Entry{Kind: wire.EventDeleted, AtUnix: now.Unix()})
 	}
 	last := wire.FormerMachine{ID: row.ID, Name: row.Name, Owner: row.Owner, Labels: maps.Clone(row.Labels), DeletedAt: wire.Time{Time: now},
 		Replaced: row.Replaced}
-	return Deleted{last, l}
+	return Deleted{Machine: last, Log: l, Last: &report}
 }
 
 // IsWorthKeeping reports whether the record has events, or may be the link between a device's predecessor and its successor.
 func (d Deleted) IsWorthKeeping() bool { return len(d.Log.Entries) > 0 || d.Machine.Replaced != nil }
 
-// StoredDeletion describes a stored Deleted.
-type StoredDeletion struct {
-	Key       string
-	DeletedAt time.Time
-	Bytes     int
+// IsUneventful reports whether the machine only joined and was deleted.
+func (d Deleted) IsUneventful() bool {
+	isEvent := func(e Entry) bool { return e.Kind != wire.EventJoined && e.Kind != wire.EventDeleted }
+	return d.Machine.Replaced == nil && !slices.ContainsFunc(d.Log.Entries, isEvent)
 }
 
-// ExpiredDeletions returns those that are beyond a limit. It reorders its argument.
-func ExpiredDeletions(all []StoredDeletion, now time.Time) []StoredDeletion {
-	slices.SortFunc(all, func(a, b StoredDeletion) int { return b.DeletedAt.Compare(a.DeletedAt) })
-	total := 0
-	for i, d := range all {
-		total += d.Bytes
-		if i == maxDeletedMachines || total > maxDeletedBytes || now.Sub(d.DeletedAt) >= DeletedRetention {
-			return all[i:]
+// StoredDeletion describes a stored Deleted.
+type StoredDeletion struct {
+	Key          string
+	DeletedAt    time.Time
+	Bytes        int
+	IsUneventful bool // see Deleted.IsUneventful
+}
+
+// ExpiredDeletions returns those that are beyond a limit. Short-lived machines without events never displace the others. It
+// reorders its argument.
+func ExpiredDeletions(all []StoredDeletion, now time.Time) (expired []StoredDeletion) {
+	slices.SortFunc(all, func(a, b StoredDeletion) int {
+		switch {
+		case a.IsUneventful == b.IsUneventful:
+			return b.DeletedAt.Compare(a.DeletedAt)
+		case a.IsUneventful:
+			return 1
+		}
+		return -1
+	})
+
+	count, total := 0, 0
+	for _, d := range all {
+		isTooOld := now.Sub(d.DeletedAt) >= DeletedRetention
+		if !isTooOld {
+			count++
+			total += d.Bytes
+		}
+		if isTooOld || count > maxDeletedMachines || total > maxDeletedBytes {
+			expired = append(expired, d)
 		}
 	}
-	return nil
+	return expired
 }

@@ -102,6 +102,62 @@ func TestFailedUpdateIsEvent(t *testing.T) {
 	}
 }
 
+func TestUneventfulDeletionsDisplaceNoOthers(t *testing.T) {
+	now := time.Now()
+	all := []StoredDeletion{{Key: "eventful", DeletedAt: now.Add(-time.Hour)}, {Key: "old", DeletedAt: now.Add(-DeletedRetention)}}
+	for range maxDeletedMachines {
+		all = append(all, StoredDeletion{Key: "uneventful", DeletedAt: now, IsUneventful: true})
+	}
+	if got := ExpiredDeletions(all, now); len(got) != 2 || got[0].Key != "old" || got[1].Key != "uneventful" {
+		t.Errorf("got %+v, want the old deletion and an uneventful one", got)
+	}
+}
+
+func TestCoverageEndsWhereTheHistoryDoes(t *testing.T) {
+	at := func(second int64) time.Time { return time.Unix(second, 0) }
+	row := &machine.Row{AdmittedAt: at(100), LastCheckIn: at(500), Reported: machine.Reported{SaidLifecycle: wire.ReportedRunning}}
+	plane := Log{RecordingBegan: 50}
+
+	var joined Log
+	joined.RecordSnapshotChanges(MachineSnapshot{}, SnapshotOf(row), at(200))
+	absent := Log{Entries: slices.Clone(joined.Entries)}
+	absent.RecordPresence(PresenceObservation{Absent: true, LastCheckIn: at(500)})
+	flapping := Log{Entries: slices.Clone(joined.Entries)}
+	for i := range int64(2 * MaxEntries) {
+		flapping.RecordPresence(PresenceObservation{Absent: i%2 == 0, LastCheckIn: at(300 + i)})
+	}
+	deletedByOlderPlane := Deleted{Machine: wire.FormerMachine{DeletedAt: wire.Time{Time: at(800)}},
+		Log: Log{Entries: []Entry{{Kind: wire.EventRelease, AtUnix: 400}}}}
+
+	for _, c := range []struct {
+		name string
+		got  wire.EventCoverage
+		want [3]int64 // joined, from and until; 0 for null
+	}{
+		{"present", joined.Coverage(row, plane, at(900)), [3]int64{200, 50, 500}},
+		{"absent", absent.Coverage(row, plane, at(900)), [3]int64{200, 50, 900}},
+		{"joined under an older plane", new(Log).Coverage(row, plane, at(900)), [3]int64{100, 50, 500}},
+		{"never joined", new(Log).Coverage(&machine.Row{AdmittedAt: at(100)}, plane, at(900)), [3]int64{0, 50, 0}},
+		{"too many events", flapping.Coverage(row, plane, at(900)), [3]int64{200, 301, 500}},
+		{"too many outages of the plane", joined.Coverage(row, Log{RecordingBegan: 50, DroppedThrough: 250}, at(900)), [3]int64{200, 250, 500}},
+		{"nothing is recorded yet", joined.Coverage(row, Log{}, at(900)), [3]int64{200, 0, 500}},
+		{"deleted while present", joined.Close(row, at(800)).Coverage(nil, plane), [3]int64{200, 50, 500}},
+		{"deleted while absent", Log{Entries: slices.Clone(absent.Entries)}.Close(row, at(800)).Coverage(nil, plane), [3]int64{200, 50, 800}},
+		{"deleted by an older plane", deletedByOlderPlane.Coverage(row, plane), [3]int64{100, 50, 800}},
+		{"the same without a tombstone", deletedByOlderPlane.Coverage(nil, plane), [3]int64{400, 50, 800}},
+	} {
+		var got [3]int64
+		for i, at := range []*wire.Time{c.got.JoinedAt, c.got.From, c.got.Until} {
+			if at != nil {
+				got[i] = at.Unix()
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
 func TestEarliestDeletionsGoBeyondTotalLimits(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct{ count, bytes int }{{maxDeletedMachines + 1, 1}, {3, maxDeletedBytes / 2}} {

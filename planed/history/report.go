@@ -16,6 +16,7 @@ import (
 
 // MachineSnapshot is the part of a machine's report whose changes are events.
 type MachineSnapshot struct {
+	hasJoined           bool
 	agentVersion        string
 	agentRollbackReason string            // why the machine has returned to its previous agent, or ""
 	versionByRelease    map[string]string // the versions, by name
@@ -26,6 +27,7 @@ type MachineSnapshot struct {
 // SnapshotOf returns a copy of what the machine has last reported.
 func SnapshotOf(row *machine.Row) MachineSnapshot {
 	r := MachineSnapshot{agentVersion: row.Reported.Version, versionByRelease: map[string]string{}, problemDetailByKind: map[string]string{}}
+	r.hasJoined = row.Reported.SaidLifecycle != ""
 	for _, release := range row.Reported.Releases {
 		r.versionByRelease[release.Name] = release.Version
 	}
@@ -54,7 +56,7 @@ func SnapshotOf(row *machine.Row) MachineSnapshot {
 
 // Differs reports whether the change to a later report is an event.
 func (r MachineSnapshot) Differs(later MachineSnapshot) bool {
-	return r.agentVersionChanged(later) || r.hasNewAgentRollback(later) || r.pluginsChanged(later) ||
+	return r.hasJoined != later.hasJoined || r.agentVersionChanged(later) || r.hasNewAgentRollback(later) || r.pluginsChanged(later) ||
 		!maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
 }
 
@@ -112,8 +114,12 @@ func (l *Log) OpenMissingPeriods(present MachineSnapshot, known time.Time) {
 func (l *Log) RecordSnapshotChanges(before, after MachineSnapshot, now time.Time) {
 	at := now.Unix()
 	l.DropContradictedPeriods(before)
+	if after.hasJoined && !before.hasJoined {
+		l.add(Entry{Kind: wire.EventJoined, AtUnix: at})
+	}
 	if before.agentVersionChanged(after) {
-		l.add(Entry{Kind: wire.EventAgent, AtUnix: at, Detail: after.agentVersion + ", was " + before.agentVersion})
+		change := wire.VersionChange{Before: before.agentVersion, After: after.agentVersion}
+		l.add(Entry{Kind: wire.EventAgent, AtUnix: at, Detail: change.String()})
 	}
 	if before.pluginsChanged(after) {
 		l.recordPluginChanges(before.pluginByName, after.pluginByName, at)
@@ -125,8 +131,9 @@ func (l *Log) RecordSnapshotChanges(before, after MachineSnapshot, now time.Time
 	names := maps.Clone(before.versionByRelease)
 	maps.Copy(names, after.versionByRelease)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if before.versionByRelease[name] != after.versionByRelease[name] {
-			l.add(Entry{Kind: wire.EventRelease, AtUnix: at, Detail: describeVersionChange(name, before.versionByRelease[name], after.versionByRelease[name])})
+		change := wire.VersionChange{Name: name, Before: before.versionByRelease[name], After: after.versionByRelease[name]}
+		if change.Before != change.After {
+			l.add(Entry{Kind: wire.EventRelease, AtUnix: at, Detail: change.String()})
 		}
 	}
 
@@ -161,18 +168,9 @@ func (l *Log) recordPluginChanges(before, after map[string]wire.MachinePlugin, a
 		if was == now {
 			was = "another build"
 		}
-		l.add(Entry{Kind: wire.EventPlugin, AtUnix: at, Detail: describeVersionChange(name, was, now)})
+		change := wire.VersionChange{Name: name, Before: was, After: now}
+		l.add(Entry{Kind: wire.EventPlugin, AtUnix: at, Detail: change.String()})
 	}
-}
-
-func describeVersionChange(name, before, after string) string {
-	switch {
-	case before == "":
-		return name + "=" + after
-	case after == "":
-		return name + " removed, was " + before
-	}
-	return name + "=" + after + ", was " + before
 }
 
 // recordFailedAgentUpdate skips a warning that an agent only repeats after its restart.

@@ -16,11 +16,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/availability"
 )
 
 type eventsOptions struct {
 	since, until string
 	outputFormat string
+	summary      bool
 }
 
 func eventsCommand() *command.Command {
@@ -32,7 +34,7 @@ func eventsCommand() *command.Command {
 		Help: `The events absent, unhealthy, blocked and plane_down are periods with a duration. An absence
 lasts from the machine's last check-in until it returns. A period that began before --since is
 listed in full. The events release, agent and plugin are version changes, and update_failed is a
-failed update.
+failed update. The event joined is a machine's first check-in.
 
 A date means the start of that day in local time, so January is --since 2026-01-01 --until
 2026-02-01. The list includes devices that the selected machines replaced. A label selects such a
@@ -42,10 +44,16 @@ Without MACHINE or a selector, fleet lists events for all machines. The plane ke
 per machine. CSV output uses UTC for times and seconds for durations.
 
 A deleted machine's events stay for 400 days, under its last name and labels, and end with the
-event deleted. If another machine now has that name, use the ID, a label or a pattern.`,
-		Flags: command.JSONFlags(false).With(fanout.FilterFlags()...).With(fanout.IgnoreMissingFlag()...).With(
+event deleted. If another machine now has that name, use the ID, a label or a pattern.
+
+--summary prints one row per machine, which includes the devices that it replaced. It counts the
+time from a machine's first check-in until its deletion, except while the plane was down. Every
+absence is an outage, even after fleet stop or with the label fleet.silence. If the history begins
+too late, HISTORY FROM says when counting began. The versions are those at the end of the period.`,
+		Flags: command.JSONFlags(true).With(fanout.FilterFlags()...).With(fanout.IgnoreMissingFlag()...).With(
 			command.String(&opts.since, "since", "", "only events since `TIME`: 7d, or 2026-01-01 (default: 30 days before the end)"),
 			command.String(&opts.until, "until", "", "only events that began before `TIME`"),
+			command.Bool(&opts.summary, "summary", "print each machine's availability instead of its events"),
 			command.NoHeaderFlag(),
 			command.Choice(&opts.outputFormat, "output", "table", "`FORMAT`: table or csv", "table", "csv").Alias("o"),
 		),
@@ -62,7 +70,8 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	case opts.outputFormat == "csv" && c.WantsJSON():
 		return fault.Usagef("cannot use -o with --json")
 	}
-	since, until, err := opts.period(time.Now())
+	now := time.Now()
+	since, until, err := opts.period(now)
 	if err != nil {
 		return err
 	}
@@ -78,7 +87,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 
 	var ids []string
 	for _, d := range devices {
-		if !d.WasDeletedBefore(since) {
+		if opts.summary || !d.WasDeletedBefore(since) { // in a summary, its join can end an earlier device's service
 			ids = append(ids, d.ID)
 		}
 	}
@@ -87,7 +96,11 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	if err != nil {
 		return err
 	}
-	if !c.WantsJSON() {
+	if opts.summary {
+		return printAvailability(c.Call, opts.outputFormat, devices, doc, availability.Period{Since: since, Until: reportEnd(until, now)})
+	}
+
+	if !c.JSON { // the document has the same information
 		warnOfMissingEvents(c.Call, doc, since)
 	}
 	if !until.IsZero() {
@@ -95,11 +108,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	}
 
 	if c.WantsJSON() {
-		for i, e := range doc.Events {
-			doc.Events[i].MachineID = &e.Machine
-			doc.Events[i].MachineName = &e.Name
-		}
-		return c.PrintJSON(doc)
+		return printEventsAsJSON(c.Call, doc)
 	}
 	if opts.outputFormat == "csv" {
 		return writeCSV(c.Call, eventCSVRows(doc.Events))
@@ -113,17 +122,34 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	return eventGrid(doc.Events).Write(termtable.ScreenOf(c.Call))
 }
 
+func printEventsAsJSON(c *command.Call, doc wire.Events) error {
+	doc.CoverageByMachine = nil
+	for i := range doc.Events {
+		e := &doc.Events[i]
+		e.MachineID = &e.Machine
+		e.MachineName = &e.Name
+		if c.JSONLines {
+			e.Schema = wire.SchemaEvent
+		}
+	}
+	return command.PrintJSONList(c, doc, doc.Events)
+}
+
+// reportEnd returns the time of --until, unless that is missing or in the future.
+func reportEnd(until, now time.Time) time.Time {
+	if until.IsZero() || until.After(now) {
+		return now
+	}
+	return until
+}
+
 // period returns the times of --since and --until. The second one is zero without that flag.
 func (opts eventsOptions) period(now time.Time) (since, until time.Time, err error) {
 	if until, err = planeops.ParseTime("--until", opts.until, now); err != nil {
 		return since, until, err
 	}
 
-	end := now
-	if !until.IsZero() && until.Before(now) {
-		end = until
-	}
-
+	end := reportEnd(until, now)
 	since, err = planeops.ParseSince(opts.since, now)
 	since = cmp.Or(since, end.Add(-30*24*time.Hour))
 	if err == nil && !since.Before(end) {

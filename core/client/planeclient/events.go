@@ -10,10 +10,22 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Events returns the events of the plane and of the machines with these IDs that have not ended before "since".
+// eventBytes is the memory for an event or a similar item, without its texts.
+const eventBytes = 256
+
+func coverageBytes(c wire.EventCoverage) int {
+	size := eventBytes + len(c.AgentVersion)
+	for release, version := range c.VersionByRelease {
+		size += eventBytes + len(release) + len(version)
+	}
+	return size
+}
+
+// Events returns the events of the plane and of the machines with these IDs that have not ended before "since". The
+// result's CoverageByMachine is nil if a replica of the plane is too old to send it.
 func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wire.Events, error) {
-	const eventBytes = 256 // the memory for an event, without its texts
 	all := wire.Events{Schema: wire.SchemaEvents, MachinesCovered: len(ids), DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
+	all.CoverageByMachine = map[string]wire.EventCoverage{}
 	memory := 0
 	for isFirst := true; isFirst || len(ids) > 0; isFirst = false {
 		asked := ids[:min(len(ids), wire.MaxPageSize)]
@@ -26,7 +38,14 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 		}
 
 		all.RecordedSince = page.RecordedSince
+		if page.CoverageByMachine == nil {
+			all.CoverageByMachine = nil
+		}
 		for _, id := range asked {
+			if coverage, known := page.CoverageByMachine[id]; known && all.CoverageByMachine != nil {
+				all.CoverageByMachine[id] = coverage
+				memory += coverageBytes(coverage)
+			}
 			if until, dropped := page.DroppedUntil[id]; dropped {
 				all.DroppedUntil[id] = until
 			}

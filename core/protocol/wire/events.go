@@ -3,13 +3,18 @@ package wire
 import (
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 )
 
 // PathEvents returns what has happened to machines and to the plane (POST EventsRequest, answered with Events). It changes nothing.
 const PathEvents = "/v1/events"
 
-// SchemaEvents names Events.
-const SchemaEvents = "fleet.events/v1"
+// Schema names of Events, and of an Event on a line of its own.
+const (
+	SchemaEvents = "fleet.events/v1"
+	SchemaEvent  = "fleet.event/v1"
+)
 
 // Values of Event.Kind. The first four are periods.
 const (
@@ -22,6 +27,7 @@ const (
 	EventPlugin    = "plugin"  // a vendor's plugin was added, replaced or removed
 	// EventUpdateFailed means that a version of a release or of the agent has failed on the machine.
 	EventUpdateFailed = "update_failed"
+	EventJoined       = "joined"  // the first check-in of a machine
 	EventDeleted      = "deleted" // the last event of a machine
 )
 
@@ -60,11 +66,34 @@ type Events struct {
 	MachinesCovered int `json:"machines"`
 	// DroppedUntil has, by machine ID, the end of the latest selected event that was dropped because of the limit for each machine.
 	DroppedUntil map[string]Time `json:"dropped,omitempty"`
-	Events       []Event         `json:"events"`
+	// CoverageByMachine has an entry, by machine ID, for each requested machine that the plane knows. It is absent in the
+	// output of fleet events, and if the plane is too old to send it.
+	CoverageByMachine map[string]EventCoverage `json:"coverage,omitzero"`
+	Events            []Event                  `json:"events"`
+}
+
+// EventCoverage says for which time the plane knows whether a machine was online. Outside that time, a lack of events means
+// nothing.
+type EventCoverage struct {
+	// JoinedAt is the time of the machine's first check-in, or of its admission if the plane did not record that check-in. It is
+	// null if the machine never checked in.
+	JoinedAt *Time `json:"joined_at"`
+	// From is the time since which no event of the machine or of the plane is missing. It can be earlier than "joined_at". It is
+	// null if the plane has not begun to record events.
+	From *Time `json:"from"`
+	// Until is the time of the machine's last check-in. During a recorded absence, it is the present or the time of the machine's
+	// deletion. It is null if the machine never checked in.
+	Until *Time `json:"until"`
+	// AgentVersion is the version of the agent that the machine reported last. It is absent if unknown.
+	AgentVersion string `json:"agent_version,omitempty"`
+	// VersionByRelease has the versions that the machine reported last, by release name. It is absent if none are known.
+	VersionByRelease map[string]string `json:"releases,omitempty"`
 }
 
 // Event is a change, or a period in one state.
 type Event struct {
+	// Schema is "fleet.event/v1" on a line of fleet events --jsonl. It is absent inside a list.
+	Schema  string `json:"schema,omitempty"`
 	At      Time   `json:"at"`
 	Machine string `json:"machine"` // an ID; empty for EventPlaneDown
 	Name    string `json:"name"`    // the machine's present or last name
@@ -83,12 +112,24 @@ func (e Event) Ongoing() bool { return e.DurationS != nil && e.EndedAt == nil }
 
 // Duration returns the length of a period for people, such as "3h05m", or "" for a change.
 func (e Event) Duration() string {
-	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
 	if e.DurationS == nil {
 		return ""
 	}
+	return FormatPeriod(*e.DurationS)
+}
 
-	switch s := *e.DurationS; {
+// End returns the end of a period, or how far an ongoing one has come. For a change, it returns the time of the change.
+func (e Event) End() time.Time {
+	if e.DurationS == nil {
+		return e.At.Time
+	}
+	return time.Unix(e.At.Unix()+*e.DurationS, 0)
+}
+
+// FormatPeriod formats a number of seconds with two units, such as "3h05m".
+func FormatPeriod(s int64) string {
+	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
+	switch {
 	case s < hour:
 		return fmt.Sprintf("%dm%02ds", s/minute, s%minute)
 	case s < day:
@@ -101,4 +142,34 @@ func (e Event) Duration() string {
 // SortByTime puts the earliest event first.
 func (e *Events) SortByTime() {
 	slices.SortStableFunc(e.Events, func(a, b Event) int { return a.At.Compare(b.At.Time) })
+}
+
+// VersionChange is the content of an EventAgent, EventRelease or EventPlugin.
+type VersionChange struct {
+	Name          string // of a release or a plugin; "" for the agent
+	Before, After string // "" if the machine did not have it
+}
+
+// String returns the change as an Event.Detail. The plane stores this text, so its format must not change.
+func (c VersionChange) String() string {
+	switch {
+	case c.Name == "":
+		return c.After + ", was " + c.Before
+	case c.Before == "":
+		return c.Name + "=" + c.After
+	case c.After == "":
+		return c.Name + " removed, was " + c.Before
+	}
+	return c.Name + "=" + c.After + ", was " + c.Before
+}
+
+// VersionChange reads what VersionChange.String wrote. It returns false unless the event is an EventAgent or EventRelease.
+func (e Event) VersionChange() (VersionChange, bool) {
+	after, before, _ := strings.Cut(e.Detail, ", was ")
+	if e.Kind == EventAgent {
+		return VersionChange{Before: before, After: after}, true
+	}
+
+	release, version, _ := strings.Cut(strings.TrimSuffix(after, " removed"), "=")
+	return VersionChange{Name: release, Before: before, After: version}, e.Kind == EventRelease && release != ""
 }

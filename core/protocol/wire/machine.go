@@ -68,6 +68,8 @@ type Machine struct {
 type Replacement struct {
 	SuccessorID  string            `json:"by,omitempty"`     // empty unless exactly one other machine had the name in the label
 	FormerLabels map[string]string `json:"labels,omitempty"` // the machine's labels until then
+	// At is when the machine got the label. It is absent if the plane did not record that.
+	At Time `json:"at,omitzero"`
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last

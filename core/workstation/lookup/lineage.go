@@ -66,6 +66,58 @@ func WithPredecessors(selected, others []Device) (found []Device) {
 	return distinctDevices(found)
 }
 
+// Successions groups devices that replaced one another, directly or not. In a group, each device comes before its successor, and
+// the last one has no successor among the devices. Each device is in exactly one group.
+func Successions(devices []Device) (groups [][]Device) {
+	holders := map[string][]Device{}
+	isListed := map[string]bool{}
+	for _, d := range devices {
+		holders[d.Name] = append(holders[d.Name], d)
+		isListed[d.ID] = true
+	}
+
+	var latest []Device
+	predecessors := map[string][]Device{}
+	for _, d := range devices {
+		if id := d.successorID(holders); isListed[id] {
+			predecessors[id] = append(predecessors[id], d)
+		} else {
+			latest = append(latest, d)
+		}
+	}
+
+	isGrouped := map[string]bool{}
+	for _, last := range slices.Concat(latest, devices) { // labels can form a cycle, in which every device has a successor
+		var group []Device
+		for queue := []Device{last}; len(queue) > 0; queue = queue[1:] {
+			if d := queue[0]; !isGrouped[d.ID] {
+				isGrouped[d.ID] = true
+				group = append(group, d)
+				queue = append(queue, latestReplacementFirst(predecessors[d.ID])...)
+			}
+		}
+
+		if len(group) > 0 {
+			slices.Reverse(group)
+			groups = append(groups, group)
+		}
+	}
+	return groups
+}
+
+func latestReplacementFirst(devices []Device) []Device {
+	slices.SortStableFunc(devices, func(a, b Device) int { return b.ReplacedAt().Compare(a.ReplacedAt()) })
+	return devices
+}
+
+// ReplacedAt returns when the device was replaced. It is zero if it was not, or if the plane did not record the time.
+func (d Device) ReplacedAt() time.Time {
+	if d.Replaced == nil {
+		return time.Time{}
+	}
+	return d.Replaced.At.Time
+}
+
 // successorID returns the ID of the machine that replaced d, or "". If the plane has not recorded it, only the name in the
 // label is left, which counts unless it may have been reused.
 func (d Device) successorID(holdersByName map[string][]Device) string {

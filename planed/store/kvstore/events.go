@@ -2,7 +2,6 @@ package kvstore
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 const (
 	// planeHistoryKey is the key of the plane's own record in Histories.
 	planeHistoryKey = "plane"
-	// eventsSoftLimit is the size from which an answer takes no further machine.
+	// eventsSoftLimit is the number of events and release versions from which an answer takes no further machine.
 	eventsSoftLimit = 2000
 )
 
@@ -40,16 +39,14 @@ func (t *tx) recordReportInHistory(r *machine.Row, before history.MachineSnapsho
 	}
 }
 
-// liveRowsForHistory returns the machines that are not deleted, and prefetches their histories.
-func liveRowsForHistory(t Reader, ids []string) (map[string]*machine.Row, error) {
+// rowsForHistory returns the machines, including tombstones, and prefetches their histories.
+func rowsForHistory(t Reader, ids []string) (map[string]*machine.Row, error) {
 	var keys [][]byte
 	for _, id := range ids {
 		keys = append(keys, []byte(id))
 	}
 	t.PrefetchKeys(Histories, keys)
-	rows, err := t.Machines(ids)
-	maps.DeleteFunc(rows, func(_ string, r *machine.Row) bool { return r.Deleted != nil })
-	return rows, err
+	return t.Machines(ids)
 }
 
 // RecordPresence implements store.Events.
@@ -60,12 +57,12 @@ func (s *Core) RecordPresence(ctx context.Context, seen []history.PresenceObserv
 	}
 
 	return s.update(ctx, func(t *tx) error {
-		rows, err := liveRowsForHistory(t, ids)
+		rows, err := rowsForHistory(t, ids)
 		if err != nil {
 			return err
 		}
 		for _, p := range seen {
-			if rows[p.MachineID] != nil {
+			if r := rows[p.MachineID]; r != nil && r.Deleted == nil {
 				t.changeHistory(p.MachineID, func(log *history.Log) { log.RecordPresence(p) })
 			}
 		}
@@ -99,27 +96,26 @@ func (s *Core) OpenAbsences(ctx context.Context) (map[string]time.Time, error) {
 // Events implements store.Events.
 func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (wire.Events, error) {
 	return viewWithResult(ctx, s, func(t Reader) (wire.Events, error) {
-		doc := wire.Events{Schema: wire.SchemaEvents, DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
+		doc := wire.Events{Schema: wire.SchemaEvents, DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{},
+			CoverageByMachine: map[string]wire.EventCoverage{}}
 		plane := historyOf(t, planeHistoryKey)
 		if plane.RecordingBegan != 0 {
 			doc.RecordedSince = wire.TimeOrNil(time.Unix(plane.RecordingBegan, 0))
 		}
 
 		doc.Events = append(doc.Events, plane.Events(wire.MachineSortKey{}, since, now)...)
+		versions := 0
 		for group := range slices.Chunk(ids, 50) {
-			rows, err := liveRowsForHistory(t, group)
+			rows, err := rowsForHistory(t, group)
 			if err != nil {
 				return doc, err
 			}
 
 			for _, id := range group {
-				if r := rows[id]; r != nil {
-					appendMachineEvents(&doc, r, historyOf(t, id), since, now)
-				} else if d, ok, _ := getRecord[history.Deleted](t, Histories, deletedHistoryPrefix+id); ok {
-					appendEvents(&doc, wire.MachineSortKey{Name: d.Machine.Name, ID: id}, d.Log, since, now)
-				}
+				appendHistory(&doc, t, id, rows[id], plane, since, now)
+				versions += len(doc.CoverageByMachine[id].VersionByRelease)
 				doc.MachinesCovered++
-				if len(doc.Events) >= eventsSoftLimit {
+				if len(doc.Events)+versions >= eventsSoftLimit {
 					doc.SortByTime()
 					return doc, nil
 				}
@@ -131,11 +127,23 @@ func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (
 	})
 }
 
-func appendMachineEvents(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
+// appendHistory adds a machine's events and their coverage. r can be a tombstone, or nil.
+func appendHistory(doc *wire.Events, t Reader, id string, r *machine.Row, plane history.Log, since, now time.Time) {
+	if r == nil || r.Deleted != nil {
+		if d, ok, _ := getRecord[history.Deleted](t, Histories, deletedHistoryPrefix+id); ok {
+			appendEvents(doc, wire.MachineSortKey{Name: d.Machine.Name, ID: id}, d.Log, since, now)
+			doc.CoverageByMachine[id] = d.Coverage(r, plane)
+		}
+		return
+	}
+
+	log := historyOf(t, id)
 	present := history.SnapshotOf(r)
 	log.DropContradictedPeriods(present)
 	log.OpenMissingPeriods(present, r.LastCheckIn)
-	appendEvents(doc, wire.MachineSortKey{Name: r.Name, ID: r.ID}, log, since, now)
+
+	appendEvents(doc, wire.MachineSortKey{Name: r.Name, ID: id}, log, since, now)
+	doc.CoverageByMachine[id] = log.Coverage(r, plane, now)
 }
 
 func appendEvents(doc *wire.Events, of wire.MachineSortKey, log history.Log, since, now time.Time) {

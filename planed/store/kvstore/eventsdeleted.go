@@ -21,8 +21,8 @@ func (t *tx) putClosedHistory(d history.Deleted) {
 	}
 }
 
-// eachDeletedHistory passes the zero machine for a damaged record.
-func eachDeletedHistory(t Reader, afterID string, f func(key string, m wire.FormerMachine, bytes int) error) error {
+// eachDeletedHistory passes the zero value for a damaged record.
+func eachDeletedHistory(t Reader, afterID string, f func(key string, d history.Deleted, bytes int) error) error {
 	return t.Scan(Histories, Range{Prefix: []byte(deletedHistoryPrefix)}, func(k, v []byte) error {
 		if string(k) <= deletedHistoryPrefix+afterID {
 			return nil
@@ -31,7 +31,7 @@ func eachDeletedHistory(t Reader, afterID string, f func(key string, m wire.Form
 		if json.Unmarshal(v, &d) != nil {
 			d = history.Deleted{}
 		}
-		return f(string(k), d.Machine, len(v))
+		return f(string(k), d, len(v))
 	})
 }
 
@@ -39,12 +39,12 @@ func eachDeletedHistory(t Reader, afterID string, f func(key string, m wire.Form
 func (s *Core) DeletedMachines(ctx context.Context, after string) (wire.DeletedMachines, error) {
 	return viewWithResult(ctx, s, func(t Reader) (wire.DeletedMachines, error) {
 		page := wire.DeletedMachines{Machines: []wire.FormerMachine{}}
-		err := eachDeletedHistory(t, after, func(_ string, m wire.FormerMachine, _ int) error {
+		err := eachDeletedHistory(t, after, func(_ string, d history.Deleted, _ int) error {
 			if len(page.Machines) == wire.MaxPageSize {
 				return errStopScan
 			}
-			if m.ID != "" {
-				page.Machines = append(page.Machines, m)
+			if d.Machine.ID != "" {
+				page.Machines = append(page.Machines, d.Machine)
 			}
 			return nil
 		})
@@ -61,8 +61,9 @@ func (s *Core) DeletedMachines(ctx context.Context, after string) (wire.DeletedM
 func (s *Core) pruneDeletedHistories(ctx context.Context, now time.Time) {
 	var all []history.StoredDeletion
 	err := s.backend.View(ctx, func(t Reader) error {
-		return eachDeletedHistory(t, "", func(key string, m wire.FormerMachine, bytes int) error {
-			all = append(all, history.StoredDeletion{Key: key, DeletedAt: m.DeletedAt.Time, Bytes: bytes})
+		return eachDeletedHistory(t, "", func(key string, d history.Deleted, bytes int) error {
+			all = append(all, history.StoredDeletion{Key: key, DeletedAt: d.Machine.DeletedAt.Time, Bytes: bytes,
+				IsUneventful: d.IsUneventful()})
 			return nil
 		})
 	})

@@ -355,7 +355,7 @@ func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChang
 		if !hasReplacedByLabel(r) {
 			r.Replaced = nil
 		} else if !wasReplaced {
-			if err := t.recordReplacement(r, labels); err != nil {
+			if err := t.recordReplacement(r, labels, ch.At); err != nil {
 				return err
 			}
 			t.trackAbandonedFailing(versions, nil)

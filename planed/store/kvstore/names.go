@@ -3,6 +3,7 @@ package kvstore
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
@@ -77,8 +78,8 @@ func (t *tx) isSuggestedNameTaken(r *machine.Row, host string) (bool, error) {
 
 // recordReplacement links a machine that has just got the label replaced-by to its successor. The label holds only a name,
 // which can later pass to an unrelated machine.
-func (t *tx) recordReplacement(r *machine.Row, formerLabels map[string]string) error {
-	r.Replaced = &wire.Replacement{FormerLabels: formerLabels}
+func (t *tx) recordReplacement(r *machine.Row, formerLabels map[string]string, now time.Time) error {
+	r.Replaced = &wire.Replacement{FormerLabels: formerLabels, At: wire.Time{Time: now}}
 	name := r.Labels[naming.ReplacedByLabel]
 	if name == "" {
 		return nil

@@ -32,6 +32,16 @@ func recordedEvents(t *testing.T, f Fixture) {
 		}
 	}
 
+	expectCoverage := func(until time.Time) {
+		t.Helper()
+		doc, err := s.Events(ctx, []string{b.ID}, hour(5), hour(10))
+		equals := func(got *wire.Time, want time.Time) bool { return got != nil && got.Unix() == want.Unix() }
+		c := doc.CoverageByMachine[b.ID]
+		if err != nil || !equals(c.JoinedAt, hour(0)) || !equals(c.From, hour(4)) || !equals(c.Until, until) {
+			t.Fatalf("got %+v (%v), want coverage until %v", c, err, until)
+		}
+	}
+
 	b.Body.Readiness = &wire.CheckReadiness{Blockers: []wire.Blocker{{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn}}}
 	b.send(t, s, b.Secret, hour(0))
 	b.Body.Readiness = &wire.CheckReadiness{}
@@ -47,8 +57,9 @@ func recordedEvents(t *testing.T, f Fixture) {
 
 	f.Crash(t, s)
 	s = f.Open(t)
-	expect(Base, "unhealthy 1h00m", "absent 9h00m", "plane_down 2h00m")
+	expect(Base, "joined ", "unhealthy 1h00m", "absent 9h00m", "plane_down 2h00m")
 	expect(hour(5), "absent 9h00m")
+	expectCoverage(hour(10))
 	if open, err := s.OpenAbsences(ctx); err != nil || open[b.ID].Unix() != hour(1).Unix() {
 		t.Fatal(open, err)
 	}
@@ -61,7 +72,8 @@ func recordedEvents(t *testing.T, f Fixture) {
 	}
 
 	s.(expirer).DeleteExpired(ctx, hour(4).Add(history.DeletedRetention))
-	expect(Base, "unhealthy 1h00m", "absent 4h00m", "plane_down 2h00m", "deleted ")
+	expect(Base, "joined ", "unhealthy 1h00m", "absent 4h00m", "plane_down 2h00m", "deleted ")
+	expectCoverage(hour(5))
 	if page, err := s.DeletedMachines(ctx, ""); err != nil || len(page.Machines) != 1 || page.Machines[0].ID != b.ID {
 		t.Fatalf("got %+v (%v), want the deleted machine", page, err)
 	}
