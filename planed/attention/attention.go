@@ -49,3 +49,9 @@ func RemainingAllowedAbsence(r *machine.Row, now time.Time) time.Duration {
 func ShouldHaveRestarted(reason string) bool {
 	return reason != wire.ReasonPerson && reason != wire.ReasonUninstall && reason != wire.ReasonRevoked
 }
+
+// IsOverdueAfterStop reports whether a machine that is stopped and absent has the concern wire.ConcernDown.
+func IsOverdueAfterStop(r *machine.Row, now time.Time) bool {
+	hasOwnConcern := !r.Reported.CredentialBehindSince.IsZero() || !r.Reported.NoMTLSSince.IsZero()
+	return ShouldHaveRestarted(r.Reported.StopReason) && RemainingAllowedAbsence(r, now) == 0 && !hasOwnConcern
+}

@@ -75,10 +75,7 @@ func concernOf(kind string, keys []wire.MachineSortKey, count, names int) wire.C
 func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
 	sel := s.withPolicyAndTime(CandidateSelection(kind))
 	if kind == wire.ConcernDown {
-		down, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool {
-			return ShouldHaveRestarted(r.Reported.StopReason) && RemainingAllowedAbsence(r, s.Now) == 0 &&
-				r.Reported.CredentialBehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
-		})
+		down, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return IsOverdueAfterStop(r, s.Now) })
 		return concernOf(kind, down, len(down), names), err
 	}
 

@@ -115,6 +115,9 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 	r.MaterialVersions = materialVersionsOf(body.HaveMaterialVersions)
 	before := r.Reported
 	r.copyReport(c, body)
+	if r.Reported.hasNewerMemberList(&before) {
+		r.IsUnfinished = false
+	}
 
 	h.Events = append(h.Events, r.versionAndSignerEvents(&before, c.At)...)
 	r.clearEchoedRequests(body.EchoedRequests)

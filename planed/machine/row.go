@@ -40,15 +40,18 @@ const (
 
 // Row is everything that the plane stores about a machine.
 type Row struct {
-	ID                  string
-	Owner               string // a person's name
-	Name                string
-	NamedBy             NamedBy
-	NeedsFreeName       bool // the machine must not adopt a name that another machine has
-	Labels              map[string]string
-	Replaced            *wire.Replacement // set while the machine has the label replaced-by
-	AdmittedAt          time.Time
-	AdvanceAdmission    AdvanceAdmission
+	ID               string
+	Owner            string // a person's name
+	Name             string
+	NamedBy          NamedBy
+	NeedsFreeName    bool // the machine must not adopt a name that another machine has
+	Labels           map[string]string
+	Replaced         *wire.Replacement // set while the machine has the label replaced-by
+	AdmittedAt       time.Time
+	AdvanceAdmission AdvanceAdmission
+	// IsUnfinished is true from an approval on the web, which gives no workstation the machine's encryption key, until there is
+	// evidence that one can reach the machine: it runs an order, or gets a member list. It is only for display.
+	IsUnfinished        bool
 	InstallationDigest  secret.Digest
 	Credential          machinecred.Row
 	CredentialIssuedAt  time.Time // when the current generation was admitted or first used
@@ -257,6 +260,7 @@ type Admission struct {
 	CredentialDigest secret.Digest
 	Name             string
 	NeedsFreeName    bool // neither Name nor a later suggestion may be another machine's name
+	IsFromWeb        bool // see Row.IsUnfinished
 	Labels           map[string]string
 	InstallScope     string
 	ServiceManager   string
@@ -271,6 +275,7 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 		ID:                 id,
 		Owner:              a.By.Person,
 		AdmittedAt:         now,
+		IsUnfinished:       a.IsFromWeb,
 		InstallationDigest: a.Installation,
 		Credential:         machinecred.NewRow(a.CredentialDigest),
 		CredentialIssuedAt: now,

@@ -36,6 +36,20 @@ func (t *Reported) recordSigners(b *wire.CheckBody) {
 	}
 }
 
+// hasNewerMemberList reports whether the machine got a member list since an earlier report. A list in the first report came with
+// the machine's bundle.
+func (t *Reported) hasNewerMemberList(before *Reported) bool {
+	return before.SignerKinds != nil && t.memberListNumber() > before.memberListNumber()
+}
+
+// memberListNumber returns the number of the machine's member list, or -1 if it reports none.
+func (t *Reported) memberListNumber() int64 {
+	if t.SignerKinds == nil || t.SignerKinds.TeamReport == nil {
+		return -1
+	}
+	return t.SignerKinds.TeamReport.ListNumber
+}
+
 // isSignerListComplete reports whether a check-in without signers means that the machine has none.
 func isSignerListComplete(b *wire.CheckBody) bool {
 	if b.SignerKinds != nil {

@@ -53,6 +53,7 @@ func (*AlreadyDecidedError) Error() string { return "this session has already de
 
 // EnrollmentDecision is what a person decided about a waiting machine.
 type EnrollmentDecision struct {
+	IsFromWeb    bool // see machine.Row.IsUnfinished
 	By           machine.Requester
 	At           time.Time
 	CodeDigest   secret.Digest

@@ -2,10 +2,12 @@ package web
 
 import (
 	"context"
+	"crypto/hmac"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,17 +72,56 @@ const maxEchoedCode = 16
 
 // typedCode returns the form's code without the spaces that pasting adds.
 func typedCode(r *http.Request) string {
-	return strings.Join(strings.Fields(r.PostFormValue("code")), "")
+	return strings.Join(strings.Fields(r.FormValue("code")), "")
 }
 
 // handleCodeLookup handles POST /approve/look.
 func (p *Pages) handleCodeLookup(w http.ResponseWriter, r *http.Request, v signedInUser) {
-	p.showApprovalReview(w, r, v, nil)
+	p.redirectToReview(w, r, v, nil)
 }
 
-// showApprovalReview shows the waiting machine. If the submitted form was invalid, it also shows the error.
-func (p *Pages) showApprovalReview(w http.ResponseWriter, r *http.Request, v signedInUser, wrong error) {
-	d, normal, _ := enroll.DigestCode(typedCode(r))
+// maxReviewQuery limits the query of a redirect, in bytes, because proxies refuse long URLs.
+const maxReviewQuery = 4000
+
+// redirectToReview answers a form with a redirect to showApprovalState. If the form was invalid, that page shows the error.
+func (p *Pages) redirectToReview(w http.ResponseWriter, r *http.Request, v signedInUser, wrong error) {
+	_, _, isShortCode := enroll.DigestCode(typedCode(r))
+	form := url.Values{"code": {typedCode(r)}}
+	if wrong != nil {
+		form.Set("name", r.PostFormValue("name"))
+		form.Set("labels", r.PostFormValue("labels"))
+		form.Set("error", wrong.Error())
+	}
+
+	if !isShortCode || len(form.Encode()) > maxReviewQuery { // the long code is a secret, which must not be in a URL
+		p.showApprovalReview(w, r, v, form)
+		return
+	}
+
+	form.Set("proof", p.reviewProof(v, form))
+	http.Redirect(w, r, pathLook+"?"+form.Encode(), http.StatusSeeOther)
+}
+
+// reviewProof returns the HMAC that ties the query of a redirect to the session.
+func (p *Pages) reviewProof(v signedInUser, form url.Values) string {
+	return p.deriveCSRFToken("review", slices.Concat(v.sessionDigest[:], []byte(form.Encode())))
+}
+
+// showApprovalState handles GET /approve/look. Unless redirectToReview made the URL for this session, it shows the empty form.
+func (p *Pages) showApprovalState(w http.ResponseWriter, r *http.Request, v signedInUser) {
+	form := r.URL.Query()
+	proof := form.Get("proof")
+	form.Del("proof")
+	if !hmac.Equal([]byte(proof), []byte(p.reviewProof(v, form))) {
+		p.showApprovalCodeForm(w, r, v)
+		return
+	}
+	p.showApprovalReview(w, r, v, form)
+}
+
+// showApprovalReview shows the waiting machine, or the decision that this session has made about it.
+func (p *Pages) showApprovalReview(w http.ResponseWriter, r *http.Request, v signedInUser, form url.Values) {
+	d, normal, _ := enroll.DigestCode(form.Get("code"))
 	req, err := p.Store.LookUpCode(r.Context(), d, v.requester(), p.Now())
 	if err != nil {
 		p.showApprovalError(w, r, v, err)
@@ -97,12 +138,12 @@ func (p *Pages) showApprovalReview(w http.ResponseWriter, r *http.Request, v sig
 		Report:  req.Report,
 		Expires: strconv.Itoa(left),
 		Touch:   p.RequireKeyTouch,
-		Name:    r.PostFormValue("name"),
-		Labels:  r.PostFormValue("labels"),
+		Name:    form.Get("name"),
+		Labels:  form.Get("labels"),
 	}
 
-	if wrong != nil {
-		status, out.Bad, out.Message = http.StatusBadRequest, true, "The machine is not approved yet: "+wrong.Error()+"."
+	if form.Has("error") {
+		status, out.Bad, out.Message = http.StatusBadRequest, true, "The machine is not approved yet: "+form.Get("error")+"."
 	}
 	p.render(w, status, out)
 }
@@ -110,7 +151,8 @@ func (p *Pages) showApprovalReview(w http.ResponseWriter, r *http.Request, v sig
 // handleApproveOrDeny handles POST /approve/decide.
 func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v signedInUser) {
 	d, normal, _ := enroll.DigestCode(typedCode(r))
-	dec := store.EnrollmentDecision{By: v.requester(), At: p.Now(), CodeDigest: d, Approve: r.PostFormValue("decision") == "approve"}
+	dec := store.EnrollmentDecision{By: v.requester(), At: p.Now(), CodeDigest: d, IsFromWeb: true,
+		Approve: r.PostFormValue("decision") == "approve"}
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
 		p.render(w, http.StatusBadRequest, pageData{
@@ -129,7 +171,7 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 	case dec.Approve:
 		var err error
 		if dec.MachineName, dec.Labels, err = parseNameAndLabels(r); err != nil {
-			p.showApprovalReview(w, r, v, err)
+			p.redirectToReview(w, r, v, err)
 			return
 		}
 		if dec.MachineName == "" && !p.requireFreeHostName(w, r, v, dec) {
@@ -164,7 +206,7 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 }
 
 func (p *Pages) askForAnotherName(w http.ResponseWriter, r *http.Request, v signedInUser, taken *store.NameTakenError) {
-	p.showApprovalReview(w, r, v, fmt.Errorf("%w; choose another name, or first rename or delete that machine", taken))
+	p.redirectToReview(w, r, v, fmt.Errorf("%w; choose another name, or first rename or delete that machine", taken))
 }
 
 // requireFreeHostName reports whether a machine that is approved without a name can take its host name. Otherwise it
@@ -208,11 +250,22 @@ func (p *Pages) machinesNamed(ctx context.Context, name string) (rows []machine.
 	return rows, err
 }
 
-// admittedMachine is what the page says about a machine after its approval.
-type admittedMachine struct {
+// finishingSteps has the arguments for the commands that a machine needs after its approval.
+type finishingSteps struct {
 	ID           string
 	NameOrID     string // fleet host audience signs a name for the team only if the user types it
 	LabelCommand string // confirms its labels for the team, or "" if it has none
+}
+
+// finishingStepsFor names the machine by its ID, unless its name is certainly unique.
+func (p *Pages) finishingStepsFor(ctx context.Context, row *machine.Row) (steps *finishingSteps, hasNamesake bool) {
+	steps = &finishingSteps{ID: row.ID, NameOrID: row.ID}
+	holders, _ := p.machinesNamed(ctx, row.Name)
+	if len(holders) == 1 {
+		steps.NameOrID = row.Name
+	}
+	steps.LabelCommand = labelCommand(steps.NameOrID, row.Labels)
+	return steps, len(holders) > 1
 }
 
 // showDecision shows the result of an approval, or of a denial if machineID is "". The decision may be an earlier
@@ -229,6 +282,9 @@ func (p *Pages) showDecision(w http.ResponseWriter, r *http.Request, v signedInU
 	switch {
 	case machineID == "" && asked == "approve":
 		refuse(http.StatusConflict, "Already denied", "The machine was not approved, because you had already denied it. It must ask for a new code.")
+		return
+	case machineID == "" && asked == "deny", machineID != "" && asked == "approve":
+		p.redirectToReview(w, r, v, nil)
 		return
 	case machineID == "":
 		p.render(w, http.StatusOK, done)
@@ -247,16 +303,15 @@ func (p *Pages) showDecision(w http.ResponseWriter, r *http.Request, v signedInU
 		return
 	}
 
-	done.Title, done.Machine = "Admitted", &admittedMachine{ID: machineID, NameOrID: machineID}
+	done.Title, done.Machine = "Admitted", &finishingSteps{ID: machineID, NameOrID: machineID}
 	done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
 	if err == nil { // the approval stands even without these details
-		if namesakes, _ := p.machinesNamed(r.Context(), row.Name); len(namesakes) > 1 {
+		steps, hasNamesake := p.finishingStepsFor(r.Context(), row)
+		done.Machine = steps
+		if hasNamesake {
 			done.Message += " Another machine also has the name " + row.Name +
 				". Delete that machine, or rename the new one: fleet rename " + row.ID + " NAME"
-		} else if row.Name != "" {
-			done.Machine.NameOrID = row.Name
 		}
-		done.Machine.LabelCommand = labelCommand(done.Machine.NameOrID, row.Labels)
 	}
 
 	p.render(w, http.StatusOK, done)

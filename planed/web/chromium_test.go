@@ -66,6 +66,7 @@ func (s *site) chromium() tab {
 
 	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.DisableGPU,
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("disable-back-forward-cache", true), // Back must request the page again, as it does once a page is evicted
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
 		chromedp.Flag("ignore-certificate-errors-spki-list", base64.StdEncoding.EncodeToString(key[:])))...)
 	s.t.Cleanup(cancel)
@@ -77,8 +78,8 @@ func (s *site) chromium() tab {
 	return tab{s.t, ctx}
 }
 
-// reach runs steps that load another page. It checks that the page contains the text, and that neither the page nor
-// its tables need horizontal scrolling on a desktop or a phone.
+// reach runs steps that load another page. It checks that the page contains the text, that all text has enough contrast,
+// and that neither the page nor its tables need horizontal scrolling on a desktop or a phone.
 func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	_, err := chromedp.RunResponse(b.ctx, steps...)
@@ -109,12 +110,50 @@ func (b tab) checkPage(name, text string) {
 			b.t.Errorf("%s at %d pixels: got %q (%v), want the color %s", name, screen.width, got, err, screen.accent)
 		}
 
+		faint, err := chromedp.Run(b.ctx, chromedp.Evaluate[[]string](lowContrastScript))
+		if err != nil || len(faint) > 0 {
+			b.t.Errorf("%s, %s: text with a contrast below 4.5: %q (%v)", name, screen.scheme, faint, err)
+		}
+
 		if *pictures != "" {
 			png, err := chromedp.Run(b.ctx, chromedp.FullScreenshot(100))
 			must(b.t, err)
 			must(b.t, os.WriteFile(filepath.Join(*pictures, name+"-"+screen.scheme+".png"), png, 0o644))
 		}
 	}
+}
+
+// lowContrastScript returns the texts whose contrast with the page is below 4.5, by the formula of WCAG 2. No text has a
+// background of its own.
+const lowContrastScript = `(() => {
+	const channels = color => color.match(/[\d.]+/g).map(Number)
+	const probe = document.body.appendChild(document.createElement("i"))
+	probe.style.color = "Canvas"
+	const canvas = channels(getComputedStyle(probe).color)
+	probe.remove()
+
+	const linear = c => c <= 0.04045 ? c / 12.92 : ((c + 0.055) / 1.055) ** 2.4
+	const luminance = rgb => [0.2126, 0.7152, 0.0722].reduce((sum, weight, i) => sum + weight * linear(rgb[i] / 255), 0)
+	const contrast = (element, pseudo) => {
+		const color = channels(getComputedStyle(element, pseudo).color)
+		let alpha = color[3] ?? 1
+		for (let e = element; e; e = e.parentElement) alpha *= getComputedStyle(e).opacity
+		const both = [luminance(canvas), luminance(canvas.map((c, i) => c + alpha * (color[i] - c)))]
+		return (Math.max(...both) + 0.05) / (Math.min(...both) + 0.05)
+	}
+
+	const hasText = e => [...e.childNodes].some(n => n.nodeType == Node.TEXT_NODE && n.data.trim())
+	return [...document.body.querySelectorAll("*")]
+		.filter(e => e.checkVisibility() && (hasText(e) || e.placeholder))
+		.map(e => [contrast(e, e.placeholder ? "::placeholder" : null), e.placeholder || e.textContent])
+		.filter(([ratio]) => !(ratio >= 4.5))
+		.map(([ratio, text]) => ratio.toFixed(1) + " " + text)
+})()`
+
+// goBack presses the browser's Back button, and checks the page that it shows.
+func (b tab) goBack(name, text string) {
+	b.t.Helper()
+	b.reach(name, text, chromedp.NavigateBack())
 }
 
 // click activates an element with the Enter key. A mouse click would need the element's position, which can be
@@ -158,6 +197,9 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 	b.reach("denied", "The machine was denied", click("[value=deny]"))
 	b.reach("review", "They have not been verified", enter("#code", s.waiting(box)), click("button.main"))
 	b.reach("admitted", "belongs to you", enter("#name", "till-1"), enter("#labels", "env=shop"), click("[value=approve]"))
+	b.reach("new-machine", "fleet team sync till-1", click("main a"))
+	b.goBack("admitted", "belongs to you")
+	b.goBack("admitted", "belongs to you") // the former review
 	b.reach("new-machine", "till-1", click("main a"))
 	b.reach("shop", "till-1", click(`dd a[href$="shop"]`))
 	if n, _ := s.machines(); n != 8 {

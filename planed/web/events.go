@@ -20,6 +20,7 @@ const (
 // machinePage is the data for a machine's page.
 type machinePage struct {
 	shownMachine
+	Steps  *finishingSteps // nil unless the machine is unfinished
 	Days   []historyBarDay // the earliest first
 	Events []wire.Event    // the latest first
 	More   bool            // the page leaves out some events
@@ -36,13 +37,18 @@ func (p *Pages) buildMachinePage(ctx context.Context, row *machine.Row) (*machin
 		return nil, err
 	}
 
-	out := &machinePage{Machine: row.View(p.MachinePolicy, p.Store.Epoch(), now), More: len(doc.Events) > pageRows}
+	out := &machinePage{shownMachine: p.showMachine(row), More: len(doc.Events) > pageRows}
+	if row.IsUnfinished {
+		out.Steps, _ = p.finishingStepsFor(ctx, row)
+	}
+
 	events := slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return e.Machine == "" && e.At.Before(row.AdmittedAt) })
 	isRecorded := func(end time.Time) bool {
-		if doc.RecordedSince == nil || row.LastCheckIn.IsZero() {
+		joined := doc.CoverageByMachine[row.ID].JoinedAt
+		if doc.RecordedSince == nil || joined == nil {
 			return false
 		}
-		return end.After(doc.RecordedSince.Time) && end.After(row.AdmittedAt) && end.Add(-oneDay).After(doc.DroppedUntil[row.ID].Time)
+		return end.After(doc.RecordedSince.Time) && end.After(joined.Time) && end.Add(-oneDay).After(doc.DroppedUntil[row.ID].Time)
 	}
 
 	for i := range barDays {

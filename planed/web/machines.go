@@ -1,52 +1,19 @@
 package web
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
-// stateFilter is an option in the state filter on the Machines page.
-type stateFilter struct {
-	Key, Title string
-	selection  store.Selection
-}
-
-var stateFilters = allStateFilters()
-
-func allStateFilters() []stateFilter {
-	all := []stateFilter{
-		{"", "Any", store.Selection{}},
-		{"accepting", "Accepting", store.Selection{AcceptsWork: new(true)}},
-		{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
-	}
-	for _, kind := range attention.IndexedConcernKinds {
-		all = append(all, stateFilter{stateFilterKey(kind.Name), kind.MachineConcern.Title, attention.CandidateSelection(kind.Name)})
-	}
-	return all
-}
-
-// stateFilterKey returns the word for a kind of concern in the address of the page.
-func stateFilterKey(kind string) string {
-	if kind == wire.ConcernClone {
-		return "clone"
-	}
-	return kind
-}
-
 // displayState returns the most important state of a machine as one word.
-func displayState(m wire.Machine) string {
+func displayState(m shownMachine) string {
 	switch {
 	case m.CloneSuspected:
 		return "clone"
@@ -55,15 +22,18 @@ func displayState(m wire.Machine) string {
 	case m.Lifecycle.State != wire.LifecycleRunning:
 		return m.Lifecycle.State
 	}
-	return displayReadiness(m.Readiness)
+	return m.ReadinessWord()
 }
 
-// displayReadiness does not call a machine ready while one of its health checks fails.
-func displayReadiness(r wire.MachineReadiness) string {
-	if r.State == wire.Ready && r.FailsHealthCheck() {
+// ReadinessWord does not call a machine ready while one of its health checks fails, or while it cannot get orders.
+func (m shownMachine) ReadinessWord() string {
+	switch r := m.Readiness; {
+	case r.State == wire.Ready && r.FailsHealthCheck():
 		return "unhealthy"
+	case r.State == wire.Ready && m.IsUnfinished:
+		return "unfinished"
 	}
-	return r.State
+	return m.Readiness.State
 }
 
 // failingHealthChecks returns what the machine says about each health check that fails.
@@ -82,94 +52,15 @@ func (p *Pages) withPolicyAndNow(sel store.Selection) store.Selection {
 	return sel
 }
 
-// findMachines returns at most limit machines of the selection that also pass a test, which can be nil. If there are more, next is
-// the cursor for the following page.
-func (p *Pages) findMachines(
-	ctx context.Context, sel store.Selection, matches func(*wire.Machine) bool, after wire.MachineSortKey, limit int,
-) (all []wire.Machine, next string, err error) {
-	for size := limit + 1; ; size = wire.MaxPageSize {
-		sortKeys, err := p.Store.FindMachines(ctx, p.withPolicyAndNow(sel), after, size)
-		if err != nil {
-			return nil, "", err
-		}
-		found, err := p.readMachines(ctx, sel, sortKeys)
-		if err := cmp.Or(err, ctx.Err()); err != nil {
-			return nil, "", err
-		}
-
-		all = append(all, slices.DeleteFunc(found, func(m wire.Machine) bool { return matches != nil && !matches(&m) })...)
-		if len(all) > limit {
-			return all[:limit], wire.MachineSortKey{Name: all[limit-1].Name, ID: all[limit-1].ID}.String(), nil
-		}
-		if len(sortKeys) < size {
-			return all, "", nil
-		}
-		after = sortKeys[size-1]
-	}
-}
-
-// parseNameFilter reads words as fleet ls does: the start of a name or ID, a pattern, a range or a list. It narrows sel as far as the
-// store's index helps, and returns the test for the rest.
-func parseNameFilter(text string, sel *store.Selection) (func(*wire.Machine) bool, error) {
-	var names []string
-	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ", ", ",")) {
-		expanded, err := nameset.Expand(word)
-		if err != nil {
-			return nil, err
-		}
-		if !strings.ContainsAny(word, "*?[,") {
-			expanded = []string{word + "*"}
-		}
-		if names = append(names, expanded...); len(names) > nameset.MaxNames {
-			return nil, errors.New("too many names")
-		}
-	}
-
-	patterns := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !nameset.HasWildcard(name) })
-	if len(patterns) > maxPatterns {
-		return nil, errors.New("too many patterns")
-	}
-
-	if len(names) == 1 {
-		prefix, _, _ := strings.Cut(strings.ReplaceAll(names[0], "?", "*"), "*")
-		if sel.NamePrefix = prefix; strings.HasPrefix(prefix, wire.MachineIDPrefix) {
-			sel.NamePrefix, sel.NameOrIDPrefix = "", prefix
-		}
-	}
-
-	named := nameMatcher(names)
-	return func(m *wire.Machine) bool {
-		matchesID := func(pattern string) bool {
-			return strings.HasPrefix(pattern, wire.MachineIDPrefix) && nameset.Match(pattern, m.ID)
-		}
-		return len(names) == 0 || named(m) || slices.ContainsFunc(patterns, matchesID)
-	}, nil
-}
-
-// parseLabelFilter is like parseNameFilter, for the selector of fleet ls.
-func parseLabelFilter(text string, sel *store.Selection) (func(*wire.Machine) bool, error) {
-	plain, sets, err := wire.SplitLabelSets(text)
-	if err != nil {
-		return nil, err
-	}
-	sel.Labels, err = wire.ParseSelector(plain)
-	return func(m *wire.Machine) bool {
-		return !slices.ContainsFunc(sets, func(s wire.LabelSetCondition) bool { return !s.Match(m.Labels) })
-	}, err
-}
-
-func (p *Pages) readMachines(ctx context.Context, sel store.Selection, sortKeys []wire.MachineSortKey) (all []wire.Machine, err error) {
-	err = p.Store.ReadMachines(ctx, p.withPolicyAndNow(sel), sortKeys, func(r *machine.Row) error {
-		all = append(all, r.View(p.MachinePolicy, p.Store.Epoch(), p.Now()))
-		return nil
-	})
-	return all, err
-}
-
-// shownMachine is a machine with the names of the releases that it has failed to install.
+// shownMachine is a machine with what only the pages say about it.
 type shownMachine struct {
 	wire.Machine
-	FailedReleases []string
+	IsUnfinished   bool     // see machine.Row.IsUnfinished
+	FailedReleases []string // the names of the releases that it has failed to install
+}
+
+func (p *Pages) showMachine(r *machine.Row) shownMachine {
+	return shownMachine{Machine: r.View(p.MachinePolicy, p.Store.Epoch(), p.Now()), IsUnfinished: r.IsUnfinished}
 }
 
 // StoppedByUser reports whether someone stopped the agent with fleet stop or agentd stop, as opposed to a shutdown.
@@ -190,9 +81,9 @@ type machineList struct {
 func (p *Pages) machineListData(r *http.Request, v signedInUser) (_ any, err error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	out := &machineList{Name: field("name"), Labels: field("labels"), Owner: field("owner"), State: field("state"), States: stateFilters}
-	i := slices.IndexFunc(stateFilters, func(s stateFilter) bool { return s.Key == out.State })
-	if i < 0 {
-		return out, badURLError("state")
+	filter, err := p.buildMachineFilter(r.Context(), v, out)
+	if err != nil {
+		return out, err
 	}
 
 	after, ok := wire.ParseMachineSortKey(field("after"))
@@ -200,20 +91,7 @@ func (p *Pages) machineListData(r *http.Request, v signedInUser) (_ any, err err
 		return out, badURLError("position")
 	}
 
-	sel := stateFilters[i].selection
-	sel.Owner = out.Owner
-	hasName, err := parseNameFilter(out.Name, &sel)
-	if err != nil {
-		return out, &pageError{http.StatusBadRequest, "The name filter must have the form till, till-*, web[1-3] or a,b."}
-	}
-
-	hasLabels, err := parseLabelFilter(out.Labels, &sel)
-	if err != nil {
-		return out, &pageError{http.StatusBadRequest, "The label filter must have the form env=prod,role!=db, gpu, !gpu or env in (a,b)."}
-	}
-
-	matches := func(m *wire.Machine) bool { return hasName(m) && hasLabels(m) }
-	machines, next, err := p.findMachines(r.Context(), sel, matches, after, pageRows)
+	machines, next, err := p.findMachines(r.Context(), filter, after, pageRows)
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +101,8 @@ func (p *Pages) machineListData(r *http.Request, v signedInUser) (_ any, err err
 
 	failed, err := p.failedReleases(r.Context(), v, machines)
 	for _, m := range machines {
-		out.Machines = append(out.Machines, shownMachine{m, failed[m.ID]})
+		m.FailedReleases = failed[m.ID]
+		out.Machines = append(out.Machines, m)
 	}
 	return out, err
 }
@@ -249,7 +128,7 @@ func (p *Pages) machinePageData(r *http.Request, v signedInUser) (any, error) {
 		return nil, err
 	}
 
-	failed, err := p.failedReleases(r.Context(), v, []wire.Machine{page.Machine})
+	failed, err := p.failedReleases(r.Context(), v, []shownMachine{page.shownMachine})
 	page.FailedReleases = failed[row.ID]
 	return page, err
 }

@@ -46,7 +46,7 @@ type overviewPage struct {
 type machineCard struct {
 	Title, Link string
 	Count       int
-	Machines    []wire.Machine
+	Machines    []shownMachine
 
 	releaseProblemByID map[string]string
 }
@@ -61,7 +61,7 @@ type cardRow struct {
 func (c machineCard) Rows() (rows []cardRow) {
 	for _, m := range c.Machines {
 		state := displayState(m)
-		row := cardRow{m, state, state}
+		row := cardRow{m.Machine, state, state}
 		blocker := slices.IndexFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return b.Blocks() })
 		warning := slices.IndexFunc(m.Readiness.Blockers, isConcern)
 
@@ -89,7 +89,7 @@ func isConcern(b wire.Blocker) bool {
 
 func (p *Pages) buildMachineCard(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c machineCard, err error) {
 	c = machineCard{Title: title, Link: "/machines?" + query.Encode(), Count: count}
-	c.Machines, _, err = p.findMachines(ctx, sel, nil, wire.MachineSortKey{}, cardRows)
+	c.Machines, _, err = p.findMachines(ctx, machineFilter{selection: sel}, wire.MachineSortKey{}, cardRows)
 	return c, err
 }
 
@@ -182,7 +182,7 @@ func (p *Pages) addReleaseProblems(ctx context.Context, out *overviewPage, v sig
 
 			slices.SortFunc(machines, wire.MachineSortKey.Compare)
 			c := machineCard{Title: fmt.Sprintf(kind.title, release.Latest.Name), Link: "/releases", Count: len(machines)}
-			if c.Machines, err = p.readMachines(ctx, store.Selection{}, machines[:min(len(machines), cardRows)]); err != nil {
+			if c.Machines, err = p.readMachines(ctx, machineFilter{}, machines[:min(len(machines), cardRows)]); err != nil {
 				return err
 			}
 			out.Attention = append(out.Attention, c)
@@ -261,7 +261,7 @@ func (p *Pages) addAttentionCards(ctx context.Context, out *overviewPage, finder
 		}
 		c := machineCard{Title: alertkind.ByName(concern.Kind).MachineConcern.Title,
 			Link: "/machines?state=" + stateFilterKey(concern.Kind), Count: concern.Count}
-		if c.Machines, err = p.readMachines(ctx, store.Selection{}, concern.FirstMachines); err != nil {
+		if c.Machines, err = p.readMachines(ctx, machineFilter{}, concern.FirstMachines); err != nil {
 			return err
 		}
 		out.Attention = append(out.Attention, c)
@@ -295,7 +295,7 @@ func (p *Pages) rotationStragglers(ctx context.Context) (map[string]machineCard,
 		if len(sortKeys) == 0 {
 			continue
 		}
-		machines, err := p.readMachines(ctx, store.Selection{}, sortKeys[:min(len(sortKeys), cardRows)])
+		machines, err := p.readMachines(ctx, machineFilter{}, sortKeys[:min(len(sortKeys), cardRows)])
 		if err != nil {
 			return nil, err
 		}

@@ -36,7 +36,23 @@ type shownVersionRing struct {
 	Scope string
 	Count int // of the machines that should have it
 
-	selectsMachine func(*wire.Machine) bool
+	usesNames        bool // a rename can change whether the selection matches
+	selectsUnderName func(m *wire.Machine, name string) bool
+}
+
+// releaseCandidate is a machine with the facts that decide which versions select it.
+type releaseCandidate struct {
+	*wire.Machine
+	formerNames []string
+	orders      []wire.OrderRecord // see wire.ReleaseMachine.Orders
+}
+
+// selects reports whether the version is for a machine. A release follows a device through a rename. A former name counts
+// only if the version has reached the machine, because it may have been published for the name's next holder.
+func (ring *shownVersionRing) selects(m releaseCandidate) bool {
+	selectsUnder := func(name string) bool { return ring.selectsUnderName(m.Machine, name) }
+	wasReached := m.Release(ring.Name).Number >= ring.Number || releasestate.OrderForVersion(m.orders, ring.ReleaseMark) != nil
+	return selectsUnder(m.Name) || (wasReached && slices.ContainsFunc(m.formerNames, selectsUnder))
 }
 
 // releaseStateGroup counts the machines with one standing, and has the first pageRows of them.
@@ -89,7 +105,7 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 
 func newShownRing(about wire.BatchAbout) *shownVersionRing {
 	var words []string
-	var tests []func(*wire.Machine) bool
+	var tests []func(*wire.Machine, string) bool
 	for _, scope := range about.Scopes() {
 		text := describeSelection(&wire.BatchAbout{LabelSelector: scope.LabelSelector, MachineNames: scope.Names,
 			All: scope.LabelSelector == "" && len(scope.Names) == 0})
@@ -100,9 +116,11 @@ func newShownRing(about wire.BatchAbout) *shownVersionRing {
 		tests = append(tests, scopeMatcher(scope))
 	}
 
-	return &shownVersionRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selectsMachine: func(m *wire.Machine) bool {
-		return slices.ContainsFunc(tests, func(test func(*wire.Machine) bool) bool { return test(m) })
-	}}
+	selects := func(m *wire.Machine, name string) bool {
+		return slices.ContainsFunc(tests, func(test func(*wire.Machine, string) bool) bool { return test(m, name) })
+	}
+	usesNames := slices.ContainsFunc(about.Scopes(), func(s wire.ReleaseScope) bool { return len(s.Names) > 0 })
+	return &shownVersionRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), usesNames: usesNames, selectsUnderName: selects}
 }
 
 // Rings returns the good versions that machines should have, unless that is only the last one.
@@ -114,15 +132,19 @@ func (r *shownRelease) Rings() []*shownVersionRing {
 	return rings
 }
 
+func (r *shownRelease) usesNames() bool {
+	return r.latestRing.usesNames || slices.ContainsFunc(r.goodRings, func(ring *shownVersionRing) bool { return ring.usesNames })
+}
+
 // scopeMatcher returns the test for the machines of a scope. A selector that the plane cannot read selects none.
-func scopeMatcher(scope wire.ReleaseScope) func(*wire.Machine) bool {
+func scopeMatcher(scope wire.ReleaseScope) func(m *wire.Machine, name string) bool {
 	named, excepted := nameMatcher(scope.Names), nameMatcher(scope.Except)
 	plain, sets, splitErr := wire.SplitLabelSets(scope.LabelSelector)
 	terms, parseErr := wire.ParseSelector(plain)
-	return func(m *wire.Machine) bool {
+	return func(m *wire.Machine, name string) bool {
 		outside := func(s wire.LabelSetCondition) bool { return !s.Match(m.Labels) }
 		labels := splitErr == nil && parseErr == nil && terms.Match(m.Labels) && !slices.ContainsFunc(sets, outside)
-		return labels && (len(scope.Names) == 0 || named(m)) && !excepted(m)
+		return labels && (len(scope.Names) == 0 || named(name, m.ID)) && !excepted(name, m.ID)
 	}
 }
 
@@ -130,7 +152,7 @@ func scopeMatcher(scope wire.ReleaseScope) func(*wire.Machine) bool {
 const maxPatterns = 32
 
 // nameMatcher returns the test for a list of names, IDs and patterns.
-func nameMatcher(words []string) func(*wire.Machine) bool {
+func nameMatcher(words []string) func(name, id string) bool {
 	exact := map[string]bool{}
 	var patterns []string
 	for _, word := range words {
@@ -139,24 +161,24 @@ func nameMatcher(words []string) func(*wire.Machine) bool {
 			patterns = append(patterns, word)
 		}
 	}
-	return func(m *wire.Machine) bool {
-		return exact[m.Name] || exact[m.ID] || slices.ContainsFunc(patterns, func(pattern string) bool { return nameset.Match(pattern, m.Name) })
+	return func(name, id string) bool {
+		return exact[name] || exact[id] || slices.ContainsFunc(patterns, func(pattern string) bool { return nameset.Match(pattern, name) })
 	}
 }
 
 // assignToRing returns the versions that select a machine, and counts it for its ring.
-func (r *shownRelease) assignToRing(m *wire.Machine) (versions releasestate.Release, belongs bool) {
+func (r *shownRelease) assignToRing(m releaseCandidate) (versions releasestate.Release, belongs bool) {
 	if _, replaced := m.Labels[naming.ReplacedByLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
 		return versions, false
 	}
 
-	if i := slices.IndexFunc(r.goodRings, func(ring *shownVersionRing) bool { return ring.selectsMachine(m) }); i >= 0 {
+	if i := slices.IndexFunc(r.goodRings, func(ring *shownVersionRing) bool { return ring.selects(m) }); i >= 0 {
 		r.goodRings[i].Count++
 		versions = releasestate.Release{Latest: r.goodRings[i].ReleaseMark, LastGood: &r.goodRings[i].ReleaseMark}
 		belongs = true
 	}
 
-	if r.latestRing.selectsMachine(m) {
+	if r.latestRing.selects(m) {
 		versions.Latest, versions.LatestOnTrial = r.Latest, r.LatestOnTrial
 		belongs = belongs || r.LatestOnTrial || r.LastGood == nil
 	}
@@ -164,15 +186,15 @@ func (r *shownRelease) assignToRing(m *wire.Machine) (versions releasestate.Rele
 	return versions, belongs
 }
 
-// countMachine counts a machine with its wire.ReleaseMachine.Orders, if it belongs to the release.
-func (r *shownRelease) countMachine(m *wire.Machine, orders []wire.OrderRecord) {
+// countMachine counts a machine, if it belongs to the release.
+func (r *shownRelease) countMachine(m releaseCandidate) {
 	versions, belongs := r.assignToRing(m)
 	if !belongs {
 		return
 	}
 
 	has := m.Release(r.Latest.Name)
-	stands := versions.MachineStatus(has, orders)
+	stands := versions.MachineStatus(has, m.orders)
 	if has.Version != "" && releasestate.IsFrozen(m.Labels, has.Name) {
 		stands.State = stands.StateWhileFrozen(has)
 	}
@@ -224,24 +246,28 @@ func (p *Pages) readReleases(ctx context.Context, v signedInUser) (*releaseList,
 }
 
 // failedReleases returns, by machine ID, the names of the releases that these machines have failed to install.
-func (p *Pages) failedReleases(ctx context.Context, v signedInUser, machines []wire.Machine) (map[string][]string, error) {
+func (p *Pages) failedReleases(ctx context.Context, v signedInUser, machines []shownMachine) (map[string][]string, error) {
 	list, err := p.readReleasesAmong(ctx, v, func(count func(wire.Machine)) error {
 		for _, m := range machines {
-			count(m)
+			count(m.Machine)
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
+	return list.failedByMachine(), nil
+}
 
+// failedByMachine returns the names of the failed releases, by machine ID.
+func (list *releaseList) failedByMachine() map[string][]string {
 	failed := map[string][]string{}
 	for _, release := range list.Releases {
 		for _, m := range release.stranded[releasestate.Failed] {
 			failed[m.ID] = append(failed[m.ID], release.Latest.Name)
 		}
 	}
-	return failed, nil
+	return failed
 }
 
 // readReleasesAmong is like readReleases, but considers only the machines that eachMachine passes to count.
@@ -263,6 +289,13 @@ func (p *Pages) readReleasesAmong(ctx context.Context, v signedInUser, eachMachi
 		return out, nil
 	}
 
+	var formerNames map[string][]string
+	if slices.ContainsFunc(out.Releases, (*shownRelease).usesNames) {
+		if formerNames, err = p.Store.FormerMachineNames(ctx); err != nil {
+			return nil, err
+		}
+	}
+
 	orders := map[string][]*order.Order{}
 	inUse := map[string]bool{} // the plane hears of no removal if no machine has the release
 	for _, o := range found.LatestOrders {
@@ -278,7 +311,7 @@ func (p *Pages) readReleasesAmong(ctx context.Context, v signedInUser, eachMachi
 		}
 		lacked := order.ViewMissingVersionOrders(orders[m.ID], &m, now, p.Store.Epoch().StoreOpenedAt)
 		for _, release := range out.Releases {
-			release.countMachine(&m, lacked)
+			release.countMachine(releaseCandidate{Machine: &m, formerNames: formerNames[m.ID], orders: lacked})
 		}
 	})
 

@@ -192,6 +192,7 @@ func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
 		t.Errorf("a machine whose release failed is shown as ready (%v)", err)
 	}
 	b.reach("failed-machine", "release till failed", click("tbody a"))
+	b.reach("failed-releases", "kiosk-006", chromedp.Navigate(s.srv.URL+"/machines?state="+stateReleaseFailed))
 	b.reach("many-batches", "role=kiosk", click(`nav a[href="/batches"]`))
 	b.reach("many-batch", "194 succeeded", click("tbody a"))
 }
@@ -224,6 +225,49 @@ func TestPageShowsEachRing(t *testing.T) {
 	}
 
 	s.signedIn("dana").do("GET", "/releases", nil).shows(t, http.StatusOK, "v10 for pilot (1) v4 for role=kiosk (10)", "1 ahead kiosk-100 v10", "3 current")
+}
+
+func TestFailedReleaseSurvivesRename(t *testing.T) {
+	s := newSite(t)
+	s.shops(9)
+	ctx, now := t.Context(), s.clock.Now()
+	ids := []string{s.running("kiosk-100", ""), s.running("kiosk-101", "")}
+
+	mark := wire.ReleaseMark{Name: "till", Version: "v5", Number: 5}
+	ring := &wire.ReleaseRing{OthersKeepEarlier: true, Scopes: []wire.ReleaseScope{{Names: []string{"kiosk-10*"}}}}
+	batch := &wire.BatchSubmission{BatchID: "v5", Size: 2, Pacing: wire.Pacing{Canary: 2},
+		About: &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Ring: ring}}
+	for _, id := range ids {
+		batch.Orders = append(batch.Orders, wire.OrderSubmission{MachineID: id, ID: "v5", ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+			SealedOrder: []byte("text")})
+	}
+	_, err := s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
+	must(t, err)
+
+	for i, report := range []wire.OrderReport{
+		{State: wire.OrderDone, ExitCode: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}},
+		{State: wire.OrderDone, ExitCode: new(1)},
+	} {
+		from := store.MachineRequest{Machine: ids[i], Presented: machine.Bearer(secret.FromString(fmt.Sprint("kiosk-10", i)).Digest()), At: now}
+		_, err = s.store.ClaimOrder(ctx, from, order.Claim{MachineIdle: true})
+		must(t, err)
+		_, err = s.store.ApplyOrderReport(ctx, from, "v5", &report)
+		must(t, err)
+	}
+
+	_, err = s.store.EditMachine(ctx, ids[0], store.MachineChange{By: s.by["dana"], At: now, NewName: new("station")})
+	must(t, err)
+	b := s.signedIn("dana")
+	b.do("GET", "/machines?name=station", nil).shows(t, http.StatusOK, "station present running failed release till failed")
+	if page := b.do("GET", "/releases", nil).body; strings.Contains(page, "ahead") {
+		t.Errorf("the renamed machine is ahead: %s", page)
+	}
+
+	failed := b.do("GET", "/machines?state="+stateReleaseFailed, nil)
+	failed.shows(t, http.StatusOK, "kiosk-003 present", "station present")
+	if strings.Contains(failed.body, "kiosk-008") {
+		t.Error("the filter for failed releases lists a current machine")
+	}
 }
 
 func TestPageGroupsFrozenMachines(t *testing.T) {

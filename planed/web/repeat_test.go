@@ -51,6 +51,30 @@ func TestRepeatedDecisionShowsFirstResult(t *testing.T) { // R7
 	}
 }
 
+func TestReviewURLWorksOnlyInItsSession(t *testing.T) { // R7
+	s := newSite(t)
+	b := s.browser()
+	token := b.signIn("dana")
+	review := b.do("POST", pathLook, url.Values{"token": {token}, "code": {s.waiting(box)}}).Request.URL.RequestURI()
+	b.do("GET", review, nil).shows(t, http.StatusOK, "Is this your machine?")
+
+	for _, a := range []answer{
+		s.signedIn("mo").do("GET", review, nil),
+		b.do("GET", review+"&error=call+this+number", nil),
+		b.do("GET", pathLook+"?code=0000-0001", nil),
+	} {
+		a.shows(t, http.StatusOK, "Approve a machine Code on the machine")
+	}
+	if n := s.countAudited("person.wrong_code"); n != 0 {
+		t.Errorf("a link caused %d wrong guesses", n)
+	}
+
+	long := b.do("POST", pathLook, url.Values{"token": {token}, "code": {"Q1BV-TDN8-7Q2M-X9TA-04RW-NE5C-K3VD"}})
+	if long.Request.URL.RawQuery != "" {
+		t.Errorf("the long code led to %s", long.Request.URL)
+	}
+}
+
 func TestCodeFieldForgivesMistakes(t *testing.T) {
 	s := newSite(t)
 	b := s.browser()

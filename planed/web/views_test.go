@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/rotation"
@@ -57,10 +58,15 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 // stop lets a running machine report that a user has stopped it.
 func (s *site) stop(name string) {
 	s.t.Helper()
+	s.stopFor(name, wire.ReasonPerson)
+}
+
+func (s *site) stopFor(name, reason string) {
+	s.t.Helper()
 	rows, err := s.pages.machinesNamed(s.t.Context(), name)
 	must(s.t, err)
 	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{}}
-	must(s.t, json.Unmarshal([]byte(`{"lifecycle":{"state":"stopping","reason":"person"}}`), body))
+	must(s.t, json.Unmarshal([]byte(`{"lifecycle":{"state":"stopping","reason":"`+reason+`"}}`), body))
 	_, err = s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: rows[0].ID, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
 		Presented:  machine.Bearer(secret.FromString(name).Digest()),
 		Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
@@ -223,7 +229,7 @@ func TestApprovalChecksNameAndLabels(t *testing.T) {
 func TestFiltersAcceptWhatLsDoes(t *testing.T) {
 	s := newSite(t)
 	id := s.admit("db", "")
-	for name, env := range map[string]string{"till-1": "shop", "till-2": "", "till-10": "prod", "old-till": "prod"} {
+	for name, env := range map[string]string{"till-1": "shop", "till-2": "", "till-10": "prod", "old-till": "prod", "Bar-1": "shop"} {
 		s.admit(name, env)
 	}
 
@@ -237,6 +243,11 @@ func TestFiltersAcceptWhatLsDoes(t *testing.T) {
 		{"till-[1-2], db", "", "db till-1 till-2"},
 		{"old " + id[:12], "", "db old-till"},
 		{id, "", "db"},
+		{"TILL-1", "", "till-1 till-10"},
+		{"bar", "", "Bar-1"},
+		{"bar-1,DB", "", "Bar-1 db"},
+		{"", "env=prod role=till", "till-10"},
+		{"", "env=shop  role=Bar env", "Bar-1"},
 		{"", "!env", "db till-2"},
 		{"", "env in (shop, prod), role=till", "till-1 till-10"},
 	} {
@@ -250,6 +261,80 @@ func TestFiltersAcceptWhatLsDoes(t *testing.T) {
 	}
 
 	b.do("GET", "/machines?name=till%5B", nil).shows(t, 400, "name filter")
+}
+
+func TestShutdownFilterOmitsMachinesThatAUserStopped(t *testing.T) {
+	s := newSite(t)
+	for name, reason := range map[string]string{"parked": wire.ReasonPerson, "lost": wire.ReasonReboot} {
+		s.running(name, "")
+		s.stopFor(name, reason)
+	}
+	s.clock.Advance(25 * time.Minute)
+
+	page := s.signedIn("dana").do("GET", "/machines?state="+wire.ConcernDown, nil)
+	if !strings.Contains(page.body, ">lost<") || strings.Contains(page.body, ">parked<") {
+		t.Errorf("want only the machine that rebooted, got %s", page.body)
+	}
+}
+
+// approvedOnWeb adds a machine whose secret is its name, and returns its ID.
+func (s *site) approvedOnWeb(name string) string {
+	s.t.Helper()
+	code := enroll.NewCode()
+	digest, _, _ := enroll.DigestCode(code)
+	must(s.t, s.store.AddEnrollmentRequest(s.t.Context(), digest, enroll.Request{InstallationDigest: secret.New("").Digest(),
+		CredentialDigest: secret.FromString(name).Digest(), PollSecretDigest: secret.New("fp_").Digest(), Report: box,
+		RequestedAt: s.clock.Now(), ExpiresAt: s.clock.Now().Add(enroll.RequestLifetime)}))
+
+	b := s.browser()
+	form := url.Values{"token": {b.signIn("dana")}, "code": {code}, "decision": {"approve"}, "name": {name}, "labels": {"env=shop"}}
+	b.do("POST", pathDecide, form).shows(s.t, http.StatusOK, "Admitted")
+	rows, err := s.pages.machinesNamed(s.t.Context(), name)
+	must(s.t, err)
+	return rows[0].ID
+}
+
+// reportMemberList sends a check-in of a machine that has the member list with this number.
+func (s *site) reportMemberList(id, name string, number int64) {
+	s.t.Helper()
+	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{}, SignerKinds: &wire.SignerKinds{TeamReport: &wire.TeamReport{ListNumber: number}}}
+	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
+		Presented:  machine.Bearer(secret.FromString(name).Digest()),
+		Header:     wire.CheckInHeader{AgentRunID: "i", Seq: uint64(number)},
+		BodyDigest: [16]byte{byte(number)},
+		At:         s.clock.Now()})
+	must(s.t, err)
+}
+
+func TestApprovedMachineShowsItsStepsUntilItIsFinished(t *testing.T) {
+	for name, finish := range map[string]func(s *site, id string){
+		"member list": func(s *site, id string) { s.reportMemberList(id, "till", 2) },
+		"order": func(s *site, id string) {
+			s.submitAs("dana", id)
+			from := store.MachineRequest{Machine: id, Presented: machine.Bearer(secret.FromString("till").Digest()), At: s.clock.Now()}
+			_, err := s.store.ClaimOrder(s.t.Context(), from, order.Claim{MachineIdle: true})
+			must(s.t, err)
+			_, err = s.store.ApplyOrderReport(s.t.Context(), from, "of-dana",
+				&wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Facts: map[string]string{"app": "1"}})
+			must(s.t, err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			id := s.approvedOnWeb("till")
+			s.reportMemberList(id, "till", 1) // from its bundle
+			b := s.signedIn("dana")
+			b.do("GET", "/machines/"+id, nil).shows(t, 200, "fleet host audience till ADDRESS", "fleet team sync till", "fleet label till env=shop",
+				"Readiness unfinished")
+			b.do("GET", "/machines", nil).shows(t, 200, "till present running unfinished")
+			b.do("GET", "/", nil).shows(t, 200, "till unfinished")
+
+			finish(s, id)
+			if page := b.do("GET", "/machines/"+id, nil).body; strings.Contains(page, "audience") || !strings.Contains(page, `"is-ready"`) {
+				t.Errorf("the machine still looks unfinished: %s", page)
+			}
+		})
+	}
 }
 
 func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {

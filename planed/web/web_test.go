@@ -88,7 +88,7 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-// browser has its own cookies and does not follow redirects.
+// browser has its own cookies and follows only the redirects of an approval.
 type browser struct {
 	*site
 	http *http.Client
@@ -131,6 +131,9 @@ func (b *browser) do(method, path string, form url.Values, header ...string) ans
 
 	body, err := io.ReadAll(resp.Body)
 	must(b.t, err)
+	if to := resp.Header.Get("Location"); strings.HasPrefix(to, pathLook+"?") {
+		return b.do("GET", to, nil)
+	}
 	return answer{resp, string(body)}
 }
 

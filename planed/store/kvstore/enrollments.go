@@ -158,7 +158,7 @@ func (s *Core) DecideEnrollment(ctx context.Context, d store.EnrollmentDecision)
 		}
 
 		did, err := s.admit(t, machine.Admission{By: d.By, Installation: r.InstallationDigest,
-			CredentialDigest: r.CredentialDigest, Name: d.MachineName, NeedsFreeName: true, Labels: d.Labels,
+			CredentialDigest: r.CredentialDigest, Name: d.MachineName, NeedsFreeName: true, Labels: d.Labels, IsFromWeb: d.IsFromWeb,
 			InstallScope: r.Report.Scope, ServiceManager: r.Report.ServiceManager}, d.At)
 		if _, isTaken := errors.AsType[*store.NameTakenError](err); isTaken {
 			return outcome{refusal: err}, nil // the request stays, and so does its pin

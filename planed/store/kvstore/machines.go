@@ -406,6 +406,18 @@ func (s *Core) IsFormerMachineName(ctx context.Context, name string) (bool, erro
 	return viewWithResult(ctx, s, func(t Reader) (bool, error) { return t.Get(RetiredNames, []byte(name)) != nil, nil })
 }
 
+// FormerMachineNames implements store.Machines.
+func (s *Core) FormerMachineNames(ctx context.Context) (map[string][]string, error) {
+	return viewWithResult(ctx, s, func(t Reader) (map[string][]string, error) {
+		names := map[string][]string{}
+		err := t.Scan(RetiredNames, Range{}, func(name, id []byte) error {
+			names[string(id)] = append(names[string(id)], string(name))
+			return nil
+		})
+		return names, err
+	})
+}
+
 // Machine reads one row.
 func (s *Core) Machine(ctx context.Context, id string) (*machine.Row, error) {
 	r, err := viewWithResult(ctx, s, func(t Reader) (*machine.Row, error) { return t.Machine(id) })

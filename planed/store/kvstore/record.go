@@ -34,6 +34,7 @@ type machineRecord struct {
 	Replaced            *wire.Replacement        `json:"replaced,omitempty"`
 	AdmittedAt          time.Time                `json:"admitted_at"`
 	AdvanceAdmission    machine.AdvanceAdmission `json:"advance,omitzero"`
+	IsUnfinished        bool                     `json:"unfinished,omitempty"`
 	InstallationDigest  hexDigest                `json:"installation,omitzero"`
 	Credential          credentialRecord         `json:"credential"`
 	Reported            machine.Reported         `json:"told,omitzero"`
@@ -72,7 +73,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 	k := &r.Credential.MTLS
 	rec := machineRecord{
 		SlotIndex: index, Owner: r.Owner, Name: r.Name, NamedBy: string(r.NamedBy), Labels: r.Labels,
-		NeedsFreeName: r.NeedsFreeName, Replaced: r.Replaced,
+		NeedsFreeName: r.NeedsFreeName, Replaced: r.Replaced, IsUnfinished: r.IsUnfinished,
 		AdmittedAt: r.AdmittedAt.UTC(), AdvanceAdmission: r.AdvanceAdmission, InstallationDigest: hexDigest(r.InstallationDigest),
 		Credential: credentialRecord{
 			Generation: r.Credential.Generation, CurrentDigest: hexDigest(r.Credential.CurrentSecret),
@@ -110,7 +111,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 
 	r := &machine.Row{
 		ID: id, Owner: rec.Owner, Name: rec.Name, NamedBy: machine.NamedBy(rec.NamedBy), Labels: rec.Labels,
-		NeedsFreeName: rec.NeedsFreeName, Replaced: rec.Replaced,
+		NeedsFreeName: rec.NeedsFreeName, Replaced: rec.Replaced, IsUnfinished: rec.IsUnfinished,
 		AdmittedAt: rec.AdmittedAt, AdvanceAdmission: rec.AdvanceAdmission, InstallationDigest: secret.Digest(rec.InstallationDigest),
 		Credential: machinecred.Row{
 			Generation: rec.Credential.Generation, CurrentSecret: secret.Digest(rec.Credential.CurrentDigest),
