@@ -12,13 +12,18 @@ import (
 // Options are the values of the flags.
 type Options struct {
 	DataDir, Listen, URL, SignersFile string
+	MetricsListen                     string
 	MaxGiB                            int64
 }
 
 // Args returns the arguments that give depotd the same options.
 func (o *Options) Args() []string {
-	return []string{"serve", "--data=" + o.DataDir, "--listen=" + o.Listen, "--url=" + o.URL,
+	args := []string{"serve", "--data=" + o.DataDir, "--listen=" + o.Listen, "--url=" + o.URL,
 		"--signers=" + o.SignersFile, "--max-gib=" + strconv.FormatInt(o.MaxGiB, 10)}
+	if o.MetricsListen != "" {
+		args = append(args, "--metrics-listen="+o.MetricsListen)
+	}
+	return args
 }
 
 // Command returns the command "serve", which calls run().
@@ -43,6 +48,8 @@ signer until you remove the line, or until its team removes the key.`,
 			command.String(&opts.URL, "url", "", "users and machines reach the depot at `URL`"),
 			command.String(&opts.SignersFile, "signers", "", "let the SSH keys in `FILE` reserve storage"),
 			command.Int(&opts.MaxGiB, "max-gib", 10, "store at most `N` GiB"),
+			command.String(&opts.MetricsListen, "metrics-listen", "", "serve /metrics and /healthz on `ADDR`, without TLS or a login").
+				Env("DEPOTD_METRICS_LISTEN"),
 		},
 		SkipsConfig: true,
 		Run:         func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts) },

@@ -3,6 +3,7 @@ package server
 import (
 	"log/slog"
 	"net"
+	"os"
 	"strings"
 	"sync"
 
@@ -31,7 +32,7 @@ func listenOnAllAddresses(address string, getenv func(string) string, log *slog.
 		}
 	}
 
-	if getenv("RUNTIME_DIRECTORY") == handover.DepotRuntimeDir { // a second depot on this host must not take the service's socket
+	if isHostService(getenv) {
 		if l, err := handover.Listen(handover.DepotSocketPath, own.Addr().(*net.TCPAddr).IP); err != nil {
 			log.Warn("cannot receive connections from the plane's port", "error", err)
 		} else {
@@ -40,6 +41,30 @@ func listenOnAllAddresses(address string, getenv func(string) string, log *slog.
 	}
 
 	return newMultiListener(all), nil
+}
+
+// isHostService keeps a second depot on this host from taking the service's sockets.
+func isHostService(getenv func(string) string) bool {
+	return getenv("RUNTIME_DIRECTORY") == handover.DepotRuntimeDir
+}
+
+// listenForPlane opens the socket through which the plane watches the depot, or returns nil. Any local account may connect,
+// because /healthz is public.
+func listenForPlane(getenv func(string) string, log *slog.Logger) net.Listener {
+	if !isHostService(getenv) {
+		return nil
+	}
+
+	l, err := socket.ListenPrivate(handover.DepotHealthSocketPath)
+	if err != nil {
+		log.Warn("cannot report the depot's health to the plane", "error", err)
+		return nil
+	}
+
+	if err := os.Chmod(handover.DepotHealthSocketPath, 0o666); err != nil {
+		log.Warn("cannot let the plane read the depot's health", "error", err)
+	}
+	return l
 }
 
 // multiListener accepts connections from several listeners. Its address is that of the first.

@@ -200,10 +200,12 @@ func (p *relayPlaces) awaitPartner(stream *relayStream) (partner *relayStream, a
 	}
 }
 
-func (p *relayPlaces) isEmpty() bool {
+func (p *relayPlaces) isEmpty() bool { return p.countStreams() == 0 }
+
+func (p *relayPlaces) countStreams() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.streamCount == 0
+	return p.streamCount
 }
 
 // closeStreamsIf closes the streams of the places for which ended() returns true.
