@@ -54,10 +54,19 @@ type Status struct {
 	AuditEntries         int64          `json:"audit_entries"`         // number of audit entries in the store
 	AuditBytes           int64          `json:"audit_bytes"`           // size of the audit entries in bytes
 	NotifyError          string         `json:"notify_error,omitempty"`
+	Destinations         []Destination  `json:"destinations,omitempty"`
 	AuditSinkError       string         `json:"audit_sink_error,omitempty"`
 	Expiring             []wire.Expiry  `json:"expiring,omitempty"`
 	Gate                 *GateStatus    `json:"gate,omitempty"`
 	Replicas             []Replica      `json:"replicas,omitempty"` // only on PostgreSQL
+}
+
+// Destination describes a recipient of notifications, without its secrets.
+type Destination struct {
+	For       string `json:"for,omitempty"`      // the selector; empty for the main destination, which gets everything
+	Recipient string `json:"to"`                 // a mail address, "webhook", or the path of a program
+	Machines  *int   `json:"machines,omitempty"` // how many match For, if known
+	Error     string `json:"error,omitempty"`    // why this process's last delivery failed
 }
 
 // GateStatus describes the gate token and its rotation.

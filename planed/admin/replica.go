@@ -27,6 +27,9 @@ type Replica struct {
 	// AuditCopiedSeq is the sequence number of the last entry copied to the replica's audit sink. It is nil if the
 	// replica has no sink.
 	AuditCopiedSeq *uint64 `json:"audit_copied,omitempty"`
+	// Depot and FailingDestinations are this replica's part of the same fields in wire.Overview.
+	Depot               *wire.DepotHealth `json:"depot,omitempty"`
+	FailingDestinations []string          `json:"failing_destinations,omitempty"`
 }
 
 // The states of a Replica.

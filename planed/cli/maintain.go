@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/restoremark"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/restore"
@@ -133,6 +134,9 @@ func printStatus(out *command.Text, s admin.Status) error {
 		line("expiry", "%s", e.Summary())
 	}
 
+	for _, d := range s.Destinations {
+		line("destination", "%s", describeDestination(d))
+	}
 	if s.NotifyError != "" {
 		line("notify", "the --notify program failed: %s", s.NotifyError)
 	}
@@ -159,6 +163,21 @@ func printStatus(out *command.Text, s admin.Status) error {
 	}
 
 	return flush()
+}
+
+func describeDestination(d admin.Destination) string {
+	if d.For == "" {
+		return "everything: " + d.Recipient
+	}
+
+	text := d.For + ": " + d.Recipient
+	if d.Machines != nil {
+		text += ", " + phrase.CountWithNoun(*d.Machines, "machine", "machines")
+	}
+	if d.Error != "" {
+		text += "; the last delivery failed: " + d.Error
+	}
+	return text
 }
 
 func checkStoreCommand() *command.Command {

@@ -19,7 +19,9 @@ type setupOptions struct {
 	restore   setup.RestoreOptions
 	unpackDir string
 
-	webhookFile, smtpPasswordFile string
+	// These flags are lists only so that a repetition can be refused.
+	selectors, webhookFiles, mailAddresses []string
+	smtpPasswordFile                       string
 }
 
 func setupCommand() *command.Command {
@@ -46,6 +48,8 @@ planed recover-owner --lock-others.
 
 With --webhook-file or --mail-to, the plane reports anything that needs attention. setup sends a
 test message and saves the settings only if that succeeds. Later runs without these flags keep them.
+With --for, the same flags configure one of up to 250 further destinations, which learns nothing
+about other machines. Without --smtp, it gets a copy of the main destination's mail settings.
 
 setup enables the audit file and a nightly backup, and writes the recovery key that decrypts the
 backups. --restore verifies such a backup and restores the server with the same URLs and pins.
@@ -70,7 +74,7 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 	if err := opts.checkRestoreFlags(c); err != nil {
 		return err
 	}
-	if err := opts.readNotifySecrets(c); err != nil {
+	if err := opts.readNotifyFlags(c); err != nil {
 		return err
 	}
 	if err := wire.CheckName(opts.OwnerToInvite); err != nil && opts.OwnerToInvite != "" {

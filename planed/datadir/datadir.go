@@ -453,3 +453,6 @@ func readCertBundle(file string) ([]*x509.Certificate, error) {
 
 	return out, nil
 }
+
+// ScopedNotifiedFile returns the name of the file that is like FileNotified, but for one destination of planed setup --for.
+func ScopedNotifiedFile(id string) string { return "notified-" + id + ".json" }

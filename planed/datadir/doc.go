@@ -43,6 +43,7 @@
 //   - `*.replaced`: A changed file that did not fit the files of the other replicas.
 //   - `notified.json`: the states that `--notify` has reported. If it is lost, the plane reports the current states
 //     again.
+//   - `notified-*.json`: the same for each destination of `planed setup --for`. Backups omit them.
 //   - `admin.sock`, `init.lock`, `init.json`: the socket for `planed status` and `planed backup`, a lock, and the
 //     record of an unfinished `planed init`.
 package datadir

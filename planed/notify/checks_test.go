@@ -46,7 +46,7 @@ func TestSummaryOfManyChecksFitsDiscord(t *testing.T) {
 	}
 	why := cause{newFailingCheck, true, checks.names()}
 	single := wire.Notification{Machine: wire.Machine{Name: strings.Repeat("n", 253)}}
-	setEventAndSummary(&single, why)
+	setEventAndSummary(&single, single.Machine.Name, why)
 	_, group := why.groupEventAndPhrase()
 
 	for _, summary := range []string{single.Summary, group + strings.Repeat(single.Machine.Name+", ", 3)} {

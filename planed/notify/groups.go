@@ -157,7 +157,8 @@ func (n *Notifier) countNearlyAbsent(ctx context.Context, now time.Time) (int, e
 // as they do when the plane itself was cut off.
 func (n *Notifier) queueGroup(ctx context.Context, why cause, g *conditionGroup, now time.Time) error {
 	machines := &wire.MachineGroup{Count: len(g.readyConditions), Cause: why.detail}
-	if why.kind == absent && why.problemBegan && len(g.readyConditions) >= minWaveSize {
+	isWaveOfAbsences := why.kind == absent && why.problemBegan && len(g.readyConditions) >= minWaveSize
+	if isWaveOfAbsences && n.Scope == nil {
 		present, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Present, Policy: n.Policy, Now: now}, wire.MachineSortKey{}, 1)
 		if err != nil {
 			return err

@@ -91,6 +91,10 @@ func (n *Notifier) findChangedConditions(ctx context.Context, now time.Time) err
 		current[m.ID] |= stuck
 	}
 
+	if err := n.addProblemsOutsideScope(ctx, current, now); err != nil {
+		return err
+	}
+
 	waiting := map[condition]*pendingEvent{}
 	for id, has := range current {
 		known := anyProblem
@@ -176,8 +180,16 @@ func (n *Notifier) reportCondition(ctx context.Context, c condition, why cause, 
 	if doc == nil {
 		return true, err
 	}
+	if why.problemBegan && !n.isInScope(doc.Machine.Labels) { // the labels have changed since it was judged
+		return true, nil
+	}
 
-	setEventAndSummary(doc, cause{why.kind, why.problemBegan, s.causeDetail})
+	setEventAndSummary(doc, s.machineName, cause{why.kind, why.problemBegan, s.causeDetail})
+	if name := doc.Machine.Name; n.Scope == nil && name != "" && name != s.machineName {
+		doc.Summary += " (now named " + name + ")"
+	}
+
+	s.warningCode = selectionByProblem[c.kind.messageTopic()].Blocker
 	if !n.sendIfLeader(ctx, doc, s) {
 		return false, nil
 	}
@@ -198,6 +210,12 @@ func (n *Notifier) isProblemStart(c condition) bool {
 func (n *Notifier) markReported(c condition) {
 	if c.kind != newFailingCheck && !n.unreportedConditions[c].isRelapse {
 		n.state.ReportedByMachine[c.machine] ^= c.kind
+	}
+
+	if n.state.ReportedByMachine[c.machine]&c.kind != 0 {
+		n.state.ReportedNames[c.nameKey()] = n.unreportedConditions[c].machineName
+	} else {
+		delete(n.state.ReportedNames, c.nameKey())
 	}
 
 	switch checks := n.unreportedConditions[c].failingChecks; {
@@ -233,6 +251,12 @@ func (n *Notifier) markReadyOrPostpone(ctx context.Context, c condition, s *pend
 		return nil
 	}
 
+	if begins && !n.isInScope(row.Labels) {
+		s.readyAt = time.Time{}
+		delete(n.unreportedConditions, c)
+		return nil
+	}
+
 	var wait time.Duration
 	switch m := row.View(n.Policy, n.Store.Epoch(), now); {
 	case c.kind == absent && begins:
@@ -254,7 +278,7 @@ func (n *Notifier) markReadyOrPostpone(ctx context.Context, c condition, s *pend
 	}
 
 	s.readyAt = cmp.Or(s.readyAt, now)
-	s.machineName = row.Name
+	s.machineName = n.nameToReport(c, row)
 	return nil
 }
 
@@ -281,10 +305,10 @@ func joinBlockingCodes(m *wire.Machine) string {
 }
 
 // setEventAndSummary fills in doc.Event and doc.Summary.
-func setEventAndSummary(doc *wire.Notification, why cause) {
+func setEventAndSummary(doc *wire.Notification, machineName string, why cause) {
 	kind, begins := why.kind, why.problemBegan
 	m := doc.Machine
-	name := cmp.Or(m.Name, m.ID)
+	name := cmp.Or(machineName, m.ID)
 	switch {
 	case kind == absent && begins:
 		doc.Event, doc.Summary = wire.NotifyAbsent, name+" is absent"

@@ -13,6 +13,9 @@
 //   - Messages about one machine keep their order (see send.go), and all share one retry timer (see retry.go).
 //   - An event counts as reported only after the program has succeeded, or has failed for eleven hours. The
 //     file is written at the end of a round. A crash can therefore repeat the events of one round, but it loses none.
+//   - Each recipient has its own Notifier, so a broken one delays no other. One with a Scope learns nothing about the
+//     machines outside it (see scope.go).
+//   - The end of a problem is reported under the name that the machine had when its start was reported.
 //   - Among several replicas, only the leader sends (see Election). It saves its state in the store instead of
 //     the file, and the next leader continues from there.
 //
@@ -73,7 +76,7 @@ type Election interface {
 	SaveState(ctx context.Context, term int64, state []byte) error
 }
 
-// Config configures a Notifier. All fields except Election and ExpiryWatch are required.
+// Config configures a Notifier. Election and ExpiryWatch are optional. With a Scope, Send and Overview are unused.
 type Config struct {
 	Store       Store
 	Policy      machine.Policy
@@ -89,6 +92,9 @@ type Config struct {
 	IsDatabaseUsable func() bool
 	// Overview returns the facts for the kinds of problem that have no events of their own.
 	Overview func(context.Context) (wire.Overview, error)
+	// IsDepotDown, if set, is cheap. When its result changes, the Notifier reads the overview early.
+	IsDepotDown func() bool
+	Scope       *Scope
 }
 
 // Notifier finds events and sends them one after another.
@@ -101,6 +107,7 @@ type Notifier struct {
 	unreportedConditions  map[condition]*pendingEvent // conditions whose start or end has not been reported yet
 	expiryPolledAt        time.Time                   // when queueExpiryWarnings last polled
 	problemsPolledAt      time.Time                   // when queueOverviewProblems last polled
+	depotWasDown          bool                        // the result of IsDepotDown at that time
 	problemChangedAt      map[string]time.Time        // since when a problem has differed from state.ReportedProblems, by the same key
 	stuckPolledAt         time.Time                   // when pollStuckAndPaused last polled
 	stuckMachines         []wire.MachineSortKey       // the machines that it found
@@ -118,8 +125,9 @@ type pendingEvent struct {
 	noticedAt, notBefore time.Time
 	readyAt              time.Time // when it was found worth reporting; this orders the messages
 	deliveryHistory
+	warningCode string // the code of the warning that the event is about, if any; set before each attempt
 	// The remaining fields are for a condition.
-	machineName   string         // of the machine
+	machineName   string         // see nameToReport
 	causeDetail   string         // see cause
 	failingChecks reportedChecks // the failing checks that the event reports
 
@@ -136,6 +144,10 @@ var asOwner = machine.Requester{HasOwnerRole: true}
 
 // Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {
+	if c.Scope != nil {
+		c.Store = scopedStore{c.Store, c.Scope.Labels}
+	}
+
 	n := &Notifier{Config: c, unreportedConditions: map[condition]*pendingEvent{}, quietByCause: map[cause]quietPeriod{}}
 	if c.Election != nil {
 		n.tryLeadAndLoad(ctx)
@@ -162,12 +174,19 @@ func (n *Notifier) Run(ctx context.Context) {
 			continue
 		}
 
-		if err := errors.Join(n.queueExpiryWarnings(ctx), n.queueOverviewProblems(ctx), n.pollStuckAndPaused(ctx), n.findNewFailingChecks(ctx),
-			n.reportMachineProblems(ctx), n.reportWaitingSessions(ctx), n.reportFailedOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := n.reportEvents(ctx); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.saveState()
 	}
+}
+
+func (n *Notifier) reportEvents(ctx context.Context) error {
+	if n.Scope != nil {
+		return errors.Join(n.findNewFailingChecks(ctx), n.reportMachineProblems(ctx))
+	}
+	return errors.Join(n.queueExpiryWarnings(ctx), n.queueOverviewProblems(ctx), n.pollStuckAndPaused(ctx),
+		n.findNewFailingChecks(ctx), n.reportMachineProblems(ctx), n.reportWaitingSessions(ctx), n.reportFailedOrders(ctx))
 }
 
 // machineRow returns the row of a machine, or nil if the machine was deleted.

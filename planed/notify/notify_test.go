@@ -41,6 +41,7 @@ type plane struct {
 	own        machine.OwnInterval  // of every machine
 	last       map[string]time.Time // the last check-in of each machine that has stopped checking in
 	labels     map[string]map[string]string
+	names      map[string]string
 	offline    bool // all sending fails
 	attempts   int
 	grouped    bool
@@ -70,7 +71,7 @@ func (p *plane) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{ConfiguredInterval: 30 * time.Second}, StateFile: p.file,
 		PlaneURL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), ExpiryWatch: p.watch, Overview: p.overview,
-		GroupAllKinds: p.grouped, IsDatabaseUsable: p.hasDatabase, Election: p.election})
+		GroupAllKinds: p.grouped, IsDatabaseUsable: p.hasDatabase, IsDepotDown: p.isDepotDown, Election: p.election})
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -82,6 +83,11 @@ func (p *plane) start() {
 func (p *plane) hasDatabase() (has bool) {
 	p.locked(func() { has = !p.noDatabase })
 	return has
+}
+
+func (p *plane) isDepotDown() (is bool) {
+	p.locked(func() { is = p.facts.Depot.IsDown() })
+	return is
 }
 
 func (p *plane) locked(f func()) {
@@ -169,7 +175,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 		reported.SaidLifecycle, reported.StopReason = wire.ReportedStopping, p.reason
 	}
 
-	return &machine.Row{ID: id, Labels: p.labels[id], LastCheckIn: cmp.Or(p.last[id], time.Now()), Reported: reported}, nil
+	return &machine.Row{ID: id, Name: p.names[id], Labels: p.labels[id], LastCheckIn: cmp.Or(p.last[id], time.Now()), Reported: reported}, nil
 }
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }

@@ -26,7 +26,7 @@ type databaseOutage struct {
 func (n *Notifier) reportDatabaseOutage(ctx context.Context) (isDown bool) {
 	o, now := &n.databaseOutage, time.Now()
 	isDown = n.IsDatabaseUsable != nil && !n.IsDatabaseUsable()
-	if isDown == o.reportedAsDown {
+	if isDown == o.reportedAsDown || n.Scope != nil {
 		o.pendingChange = nil
 		return isDown
 	}

@@ -76,6 +76,7 @@ func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
 	q := &n.state.Outbox[index]
 	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, NoticedAt: wire.Time{Time: q.At}, PlaneURL: n.PlaneURL(),
 		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, ProblemKind: q.ProblemKind}
+	q.warningCode = selectionByProblem[q.ProblemTopic].Blocker
 	if !n.sendIfLeader(ctx, doc, &q.pendingEvent) {
 		return false
 	}

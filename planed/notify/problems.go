@@ -22,7 +22,9 @@ const (
 // queueOverviewProblems queues the start and the end of each problem whose kind has no events of its own.
 func (n *Notifier) queueOverviewProblems(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.problemsPolledAt) < problemsIntervalRounds*n.Policy.MinInterval() {
+	depotIsDown := n.IsDepotDown != nil && n.IsDepotDown()
+	isRecent := now.Sub(n.problemsPolledAt) < problemsIntervalRounds*n.Policy.MinInterval()
+	if isRecent && depotIsDown == n.depotWasDown {
 		return nil
 	}
 	doc, err := n.Overview(ctx)
@@ -30,6 +32,7 @@ func (n *Notifier) queueOverviewProblems(ctx context.Context) error {
 		return err
 	}
 	n.problemsPolledAt = now
+	n.depotWasDown = depotIsDown
 	earlier := n.problemChangedAt
 	n.problemChangedAt = map[string]time.Time{}
 	isDue := func(key string, delay time.Duration) bool {

@@ -49,3 +49,20 @@ func TestEndOfKeyIsNotReportedAsResolved(t *testing.T) {
 		p.expect(time.Hour)
 	})
 }
+
+func TestDeadDepotIsReportedInNextRound(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.expect(15 * time.Second)
+		p.locked(func() { p.facts.Depot = &wire.DepotHealth{Failure: wire.DepotStopped} })
+		p.expect(10*time.Second, "the depot is down: depotd is not running")
+	})
+}
+
+func TestMainDestinationIsToldOfEachFailingOne(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.locked(func() { p.facts.FailingDestinations = []string{"customer=b"} })
+		p.expect(4*time.Minute, "the plane cannot deliver the alerts for customer=b")
+		p.locked(func() { p.facts.FailingDestinations = []string{"customer=b", "customer=c"} })
+		p.expect(4*time.Minute, "the plane cannot deliver the alerts for customer=c")
+	})
+}

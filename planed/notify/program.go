@@ -46,6 +46,17 @@ func (p Program) IsMailOrChat(getenv func(string) string) bool {
 	return false
 }
 
+// Recipient describes where the program delivers, without secrets.
+func (p Program) Recipient(getenv func(string) string) string {
+	switch name := filepath.Base(string(p)); {
+	case name == "mail.sh" && getenv("NOTIFY_TO") != "":
+		return getenv("NOTIFY_TO")
+	case name == "webhook.sh" && getenv("NOTIFY_URL") != "":
+		return "webhook"
+	}
+	return string(p)
+}
+
 // Send runs the program with the notification on its standard input. If the program takes too long or
 // ctx ends, Send kills the program and its children.
 func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
@@ -53,14 +64,29 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	if err != nil {
 		return err
 	}
+	return Command{Argv: []string{string(p)}, Env: os.Environ()}.run(ctx, doc.Event, doc.Summary, input)
+}
 
+// Command is a program with its arguments and its whole environment.
+type Command struct{ Argv, Env []string }
+
+// SendScoped is like Program.Send.
+func (c Command) SendScoped(ctx context.Context, doc *wire.ScopedNotification) error {
+	input, err := json.Marshal(doc)
+	if err != nil {
+		return err
+	}
+	return c.run(ctx, doc.Event, doc.Summary, input)
+}
+
+func (c Command) run(ctx context.Context, event, summary string, input []byte) (err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, programTimeout, fmt.Errorf("it did not exit within %s", programTimeout))
 	defer cancel()
 
 	var stderr cappedBuffer
-	cmd := exec.CommandContext(ctx, string(p))
+	cmd := exec.CommandContext(ctx, c.Argv[0], c.Argv[1:]...)
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(append(input, '\n')), &stderr
-	cmd.Env = append(slices.DeleteFunc(os.Environ(), isSystemdNotifyVar), "FLEET_EVENT="+doc.Event, "FLEET_SUMMARY="+doc.Summary)
+	cmd.Env = append(slices.DeleteFunc(slices.Clone(c.Env), isSystemdNotifyVar), "FLEET_EVENT="+event, "FLEET_SUMMARY="+summary)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // a child in the background can keep standard error open

@@ -52,8 +52,8 @@ func (q *queuedEvent) removeMachines(ids map[string]bool) {
 
 	why := cause{kind: q.ProblemTopic}
 	if len(rest) == 1 {
-		single := wire.Notification{Machine: wire.Machine{ID: named[0].ID, Name: named[0].Name}}
-		setEventAndSummary(&single, why)
+		single := wire.Notification{Machine: wire.Machine{ID: named[0].ID}}
+		setEventAndSummary(&single, named[0].Name, why)
 		q.Summary = single.Summary
 		return
 	}

@@ -96,7 +96,7 @@ func (n *Notifier) sendIfLeader(ctx context.Context, doc *wire.Notification, s *
 }
 
 func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *pendingEvent) (done bool) {
-	err := n.Send(ctx, doc)
+	err := n.deliver(ctx, doc, s)
 	if err == nil || ctx.Err() != nil {
 		n.lastSendErr.Store(nil)
 		n.retry.recordSuccess()

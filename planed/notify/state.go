@@ -25,13 +25,15 @@ type state struct {
 	ReportedProblems map[string]string `json:"problems,omitempty"`
 	// ReportedChecks has the failing checks of the machines that were reported as unhealthy, by machine ID.
 	ReportedChecks map[string]reportedChecks `json:"checks,omitempty"`
+	// ReportedNames has the names under which the conditions in ReportedByMachine were reported, by condition.nameKey.
+	ReportedNames map[string]string `json:"names,omitempty"`
 	// ReportedSessions has the reported counts, by machine ID.
 	ReportedSessions map[string]wire.SessionCounts `json:"sessions,omitempty"`
 	// ReportedSessionNotices has the reported wire.FactSessionNotices of the same machines.
 	ReportedSessionNotices map[string]uint64 `json:"session_notices,omitempty"`
 }
 
-// maxStateBytes is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
+// maxStateBytes is the maximum size of the state file, in bytes. A million absent machines need about 100 MB.
 const maxStateBytes = 512 << 20
 
 // tryLeadAndLoad reports whether this replica sends the notifications. If the replica has just become the leader,
@@ -91,6 +93,9 @@ func (n *Notifier) loadState(ctx context.Context) error {
 
 	if n.state.ReportedByMachine == nil {
 		n.state.ReportedByMachine = map[string]problem{}
+	}
+	if n.state.ReportedNames == nil {
+		n.state.ReportedNames = map[string]string{}
 	}
 	if n.state.ReportedChecks == nil {
 		n.state.ReportedChecks = map[string]reportedChecks{}

@@ -62,6 +62,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	}
 
 	out.Expiring = s.expiring(ctx)
+	out.Destinations = s.destinationStatuses(ctx, !out.StoreUnreadable)
 	if s.notifier != nil {
 		out.NotifyError = s.notifier.LastSendError()
 	}

@@ -22,6 +22,8 @@ func (s *Server) addHostFacts(doc *wire.Overview) {
 	doc.Backup = s.lastBackup()
 	doc.LowDisk = s.lowDisk()
 	doc.CannotNotify = s.isNotifierFailing()
+	doc.FailingDestinations = s.failingDestinations()
+	doc.Depot = s.depotHealth()
 	doc.GateFileReverted = (s.gate != nil && s.gate.FilesRecentlyReverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
 }
 
@@ -58,6 +60,32 @@ func (s *Server) isNotifierFailing() bool {
 		return s.notifier != nil && s.notifier.LastSendError() != ""
 	}
 	return s.anyReplicaWaitsFor(waitsForNotifier)
+}
+
+// depotHealth also asks the other replicas, because usually only one of their hosts has a depot. It prefers bad news.
+func (s *Server) depotHealth() *wire.DepotHealth {
+	worst := s.opts.DepotWatch.Health()
+	for _, r := range s.otherServingReplicas() {
+		switch other := r.Depot; {
+		case other == nil, worst.IsDown():
+		case worst == nil, other.IsDown(), other.IsNearlyFull():
+			worst = other
+		}
+	}
+	return worst
+}
+
+func (s *Server) otherServingReplicas() (others []admin.Replica) {
+	if s.replica == nil {
+		return nil
+	}
+
+	for _, r := range s.replica.ReplicaStatuses() {
+		if !r.Self && r.State == admin.ReplicaServing {
+			others = append(others, r)
+		}
+	}
+	return others
 }
 
 func (s *Server) anyReplicaWaitsFor(prefix string) bool {

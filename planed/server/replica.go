@@ -120,6 +120,9 @@ func (s *Server) replicaReport() admin.Replica {
 			"check-rate": fmt.Sprint(o.TargetCheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.NotifyProgram != ""],
 		}}
 
+	r.Depot = o.DepotWatch.Health()
+	r.FailingDestinations = s.ownFailingDestinations()
+
 	for _, e := range s.rotationEngines {
 		accepted, waiting := e.Progress()
 		r.AcceptsVersions[e.SettingKind] = append([]int64{}, accepted...)

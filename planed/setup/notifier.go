@@ -1,9 +1,9 @@
 package setup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,10 +17,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/planed/destination"
 )
-
-//go:embed notify/*.sh
-var notifyScripts embed.FS
 
 const (
 	notifySettings   = "/etc/fleet-notify/settings"
@@ -39,7 +37,7 @@ func (s *installer) checkNotifyPrerequisites(ctx context.Context) error {
 	}
 
 	options := planeOptions{commandLine: planeUnit.property(ctx, "ExecStart")}
-	if program := options.commandLineValue("notify"); program != "" {
+	if program := options.commandLineValue("notify"); program != "" && !s.Notify.isScoped() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the planed unit sets --notify %s, which would override these settings", program).
 			WithHint("remove that flag with systemctl edit planed, and run this command again")
 	}
@@ -49,6 +47,9 @@ func (s *installer) checkNotifyPrerequisites(ctx context.Context) error {
 
 // configureNotifier replaces the settings only after they have delivered a test message.
 func (s *installer) configureNotifier(ctx context.Context) error {
+	if s.Notify.isScoped() {
+		return s.configureDestination(ctx)
+	}
 	if s.Notify.TurnOff {
 		return s.removeNotifier(ctx)
 	}
@@ -67,8 +68,7 @@ func (s *installer) configureNotifier(ctx context.Context) error {
 	}
 
 	if err := s.sendTestMessage(ctx, account, program); err != nil {
-		return fault.Of(fmt.Errorf("cannot send the test message: %w", err)).
-			WithHint("the plane keeps its previous settings; correct the new ones and run this command again")
+		return errTestMessage(err)
 	}
 
 	s.ReportStep("notify", "sent a test message to %s", s.Notify.describeRecipient())
@@ -149,9 +149,12 @@ func (s *installer) removeNotifier(ctx context.Context) error {
 		return err
 	}
 
-	if program := options.get("notify"); program != "" {
+	switch program := options.get("notify"); {
+	case program != "":
 		s.ReportStep("notify", "the plane still runs %s, as set in your own options", program)
-	} else {
+	case options.get(destinationsOption) != "":
+		s.ReportStep("notify", "off, except for the destinations that were added with --for")
+	default:
 		s.ReportStep("notify", "off")
 	}
 
@@ -163,12 +166,8 @@ func installNotifyScript(name string) (string, error) {
 	if packaged := "/usr/share/fleet/notify/" + name; exists(packaged) {
 		return packaged, nil
 	}
-	text, err := notifyScripts.ReadFile("notify/" + name)
-	if err != nil {
-		return "", err
-	}
 	path := "/usr/local/share/fleet/notify/" + name
-	return path, writePublicFile(path, text, 0o755)
+	return path, writePublicFile(path, []byte(destination.Script(name)), 0o755)
 }
 
 // sendTestMessage runs the program with the plane's account and variables, which can name a proxy.
@@ -196,7 +195,20 @@ func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Creden
 	defer os.Remove(netrc)
 
 	doc := wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyTest, NoticedAt: wire.Time{Time: time.Now()}, PlaneURL: s.plane.URL,
-		Summary: "this is a test message from " + s.plane.URL}
+		Summary: s.testSummary()}
+	return runTestMessage(ctx, account, []string{program}, slices.Concat(kept, s.Notify.scriptEnv(netrc)), doc, doc.Summary)
+}
+
+func (s *installer) testSummary() string { return "this is a test message from " + s.plane.URL }
+
+func errTestMessage(err error) error {
+	return fault.Of(fmt.Errorf("cannot send the test message: %w", err)).
+		WithHint("the plane keeps its previous settings; correct the new ones and run this command again")
+}
+
+func runTestMessage[Doc wire.Notification | wire.ScopedNotification](
+	ctx context.Context, account *syscall.Credential, argv, env []string, doc Doc, summary string,
+) error {
 	input, err := json.Marshal(doc)
 	if err != nil {
 		return err
@@ -205,10 +217,14 @@ func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Creden
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
-	cmd := commandAs(ctx, account, program)
+	var stderr bytes.Buffer
+	cmd := commandAs(ctx, account, argv...)
+	cmd.Stderr = &stderr
 	cmd.Stdin = strings.NewReader(string(input) + "\n")
-	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "FLEET_EVENT=" + doc.Event, "FLEET_SUMMARY=" + doc.Summary}
-	cmd.Env = slices.Concat(cmd.Env, kept, s.Notify.scriptEnv(netrc))
-	_, err = commandOutput(cmd)
-	return err
+	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "FLEET_EVENT=" + wire.NotifyTest, "FLEET_SUMMARY=" + summary}
+	cmd.Env = append(cmd.Env, env...)
+	if err := cmd.Run(); err != nil { // the error omits the arguments, which can hold a whole script
+		return fmt.Errorf("%w: %s", err, strings.Join(strings.Fields(stderr.String()), " "))
+	}
+	return nil
 }

@@ -9,11 +9,14 @@ import (
 	"unicode"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/destination"
 )
 
 // NotifyOptions says where notifications go. The zero value keeps the present settings.
 type NotifyOptions struct {
+	Labels        wire.Selector // from destination.ParseLabels; empty for the main destination, which gets everything
 	TurnOff       bool
 	Webhook       secret.Text // a URL
 	WebhookFormat string      // the script's NOTIFY_FORMAT, or "" to let it choose by the URL
@@ -26,11 +29,24 @@ type NotifyOptions struct {
 
 func (o NotifyOptions) isEnabled() bool { return !o.Webhook.Empty() || o.MailTo != "" }
 
+func (o NotifyOptions) isScoped() bool { return len(o.Labels) > 0 }
+
+func (o NotifyOptions) destination() destination.Destination {
+	return destination.Destination{
+		Labels:  o.Labels,
+		Webhook: o.Webhook, WebhookFormat: o.WebhookFormat,
+		MailTo: o.MailTo, MailFrom: o.sender(), SMTPURL: o.SMTPURL, Netrc: secret.FromString(o.netrcText()),
+	}
+}
+
 // check returns a usage error. It quotes no URL, because one can contain a secret.
 func (o NotifyOptions) check() error {
 	hasWebhook := !o.Webhook.Empty()
 	hasMail := o.MailTo+o.MailFrom+o.SMTPURL+o.SMTPUser != "" || !o.SMTPPassword.Empty()
+	copiesSMTP := o.isScoped() && o.SMTPURL+o.SMTPUser == "" && o.SMTPPassword.Empty()
 	switch {
+	case o.isScoped() && !o.isEnabled() && !o.TurnOff:
+		return fault.Usagef("--for requires --webhook-file, --mail-to or --no-notify")
 	case hasWebhook && hasMail, o.TurnOff && (hasWebhook || hasMail):
 		return fault.Usagef("use only one of --webhook-file, the mail flags and --no-notify")
 	case hasWebhook && !isURL(o.Webhook.Reveal(), "https", "http"):
@@ -39,9 +55,9 @@ func (o NotifyOptions) check() error {
 		return fault.Usagef("--webhook-format requires --webhook-file")
 	case !hasMail:
 		return nil
-	case o.MailTo == "" || o.SMTPURL == "":
+	case o.MailTo == "" || (o.SMTPURL == "" && !copiesSMTP):
 		return fault.Usagef("sending mail requires both --mail-to and --smtp")
-	case !isURL(o.SMTPURL, "smtps", "smtp") || strings.Contains(o.SMTPURL, "@"):
+	case !copiesSMTP && (!isURL(o.SMTPURL, "smtps", "smtp") || strings.Contains(o.SMTPURL, "@")):
 		return fault.Usagef("--smtp must be smtps://HOST[:PORT] or smtp://HOST[:PORT]").WithHint("to log in, add --smtp-user and --smtp-password-file")
 	case !isMailAddress(o.MailTo) || !isMailAddress(o.sender()):
 		return fault.Usagef("--mail-to and --mail-from each take one address, such as ops@example.com")
@@ -74,9 +90,9 @@ func (o NotifyOptions) describeRecipient() string { return cmp.Or(o.MailTo, "the
 
 func (o NotifyOptions) scriptName() string {
 	if o.MailTo != "" {
-		return "mail.sh"
+		return destination.MailScript
 	}
-	return "webhook.sh"
+	return destination.WebhookScript
 }
 
 // scriptEnv returns the environment of the script. "netrc" is the path of the file with the password.

@@ -103,7 +103,7 @@ func (o planeOptions) withoutUntrustedConfig() planeOptions {
 
 // referencedFiles returns the paths of the files that the options name, and that the plane needs for its start.
 func (o planeOptions) referencedFiles() (paths []string) {
-	for _, name := range []string{"config", "notify", "tls-cert", "tls-key",
+	for _, name := range []string{"config", "notify", destinationsOption, "tls-cert", "tls-key",
 		"pages-tls-cert", "pages-tls-key", "gate-token-file", "gate-token-secondary-file"} {
 		path := o.get(name)
 		switch {

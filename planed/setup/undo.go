@@ -64,7 +64,8 @@ func (s *installer) withRollback(steps ...func(context.Context) error) func(cont
 func newCheckpoint(ctx context.Context) (*checkpoint, error) {
 	c := &checkpoint{
 		pathsByUnit: map[unit][]string{
-			planeUnit: {planeUnit.localProgramPath(), planeUnit.localUnitFile(), planeDropIn, auditDropIn, notifyDropIn, notifySettings, notifyNetrc},
+			planeUnit: {planeUnit.localProgramPath(), planeUnit.localUnitFile(), planeDropIn, auditDropIn,
+				notifyDropIn, notifySettings, notifyNetrc, destinationsDropIn, destinationsFile},
 			depotUnit: {depotUnit.localProgramPath(), depotUnit.localUnitFile(), depotSettingsFile},
 			nginxUnit: {nginxConfigPath(), nginxDropIn},
 		},

@@ -23,9 +23,13 @@ func TestEveryKindIsCountedAndNotified(t *testing.T) {
 		PausedBatches:    []wire.Batch{{}},
 		Stragglers:       map[string]int{wire.MaterialGate: 2},
 		GateRefused:      &wire.GateRefused{},
+
+		Depot:               &wire.DepotHealth{Failure: wire.DepotStopped, UsedPercent: 75},
+		FailingDestinations: []string{"customer=b"},
 	}
 
 	well := wire.Overview{Backup: &wire.BackupState{}, Stragglers: map[string]int{wire.MaterialGate: 0}}
+	well.Depot = &wire.DepotHealth{UsedPercent: 74}
 	for _, k := range Kinds {
 		wrong.Concerns = []wire.Concern{{Kind: k.Name, Count: 1}}
 		if k.CountAffected(&wrong, now) != 1 || k.CountAffected(&well, now) != 0 {

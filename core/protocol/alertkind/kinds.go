@@ -14,6 +14,12 @@ import (
 // KeyExpiring names the kind for wire.Overview.ExpiringKeys.
 const KeyExpiring = "key_ends"
 
+// The kinds for wire.Overview.Depot. fleet also uses them for what it learns from the depot itself.
+const (
+	DepotDown = "depot_down"
+	DepotFull = "depot_full"
+)
+
 // DatabaseUnavailable is not in Kinds, because a plane cannot compute an overview without its database.
 var DatabaseUnavailable = Kind{Name: "database_unavailable", Critical: true}
 
@@ -22,9 +28,12 @@ var Kinds = []Kind{
 	{Name: "cannot_write", Critical: true, findProblems: writeFailureProblems},
 	{Name: wire.OrderWaitsRollback, Critical: true, findProblems: storeRollbackProblems},
 	{Name: "low_disk", findProblems: lowDiskProblems},
+	{Name: DepotDown, Critical: true, findProblems: depotDownProblems},
+	{Name: DepotFull, findProblems: depotFullProblems},
 	{Name: "old_backup", findProblems: overdueBackupProblems},
 	// This message arrives when the program works again, and tells people that they may have missed others.
 	{Name: "cannot_notify", Critical: true, NotifyDelay: time.Hour, findProblems: notifyFailureProblems},
+	{Name: "destination_failing", NotifyDelay: 2 * time.Minute, findProblems: failingDestinationProblems},
 	{Name: "rotation_undone", findProblems: undoneRotationProblems},
 	{Name: "gate_reverted", findProblems: revertedGateTokenProblems},
 	{Name: "expiring", NotifyMode: OwnEvents, countAffected: func(doc *wire.Overview) int { return len(doc.Expiring) }},
@@ -119,6 +128,38 @@ func lowDiskProblems(doc *wire.Overview, now time.Time) []Problem {
 			Destroying("the plane's entries before "+before+"; move the exported file to another host, and keep it"))
 }
 
+func depotDownProblems(doc *wire.Overview, _ time.Time) []Problem {
+	if !doc.Depot.IsDown() {
+		return nil
+	}
+
+	summary := "the depot is down: depotd is not responding"
+	if doc.Depot.Failure == wire.DepotStopped {
+		summary = "the depot is down: depotd is not running"
+	}
+	return singleProblem(summary,
+		PlaneHostStep(remedy.Looks, "to see why", "journalctl -u depotd -n 20"),
+		PlaneHostStep(remedy.Fixes, "to restart it", "systemctl restart depotd"),
+		PlaneHostStep(remedy.Fixes, "if you have retired this depot", "systemctl disable --now depotd"))
+}
+
+func depotFullProblems(doc *wire.Overview, _ time.Time) []Problem {
+	depot := doc.Depot
+	switch {
+	case depot == nil:
+		return nil
+	case depot.UsedPercent >= wire.DepotWarnPercent:
+		return singleProblem(fmt.Sprintf("the depot is %d%% full", depot.UsedPercent),
+			remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy("a member of the team"),
+			PlaneHostStep(remedy.Fixes, "free space on its disk, or raise MAX_GIB in /etc/fleet-depot/settings and restart depotd", ""))
+	case depot.LowOnDisk:
+		return singleProblem("the depot's disk is nearly full", PlaneHostStep(remedy.Fixes, "free space or enlarge the disk", ""))
+	case depot.LowOnInodes:
+		return singleProblem("the depot's disk is running out of inodes", PlaneHostStep(remedy.Fixes, "delete files or enlarge the disk", ""))
+	}
+	return nil
+}
+
 func overdueBackupProblems(doc *wire.Overview, _ time.Time) []Problem {
 	last := doc.Backup
 	if last == nil || !last.Overdue {
@@ -146,6 +187,18 @@ func notifyFailureProblems(doc *wire.Overview, _ time.Time) []Problem {
 	}
 	return singleProblem("the plane has failed to send notifications", showStatusStep,
 		PlaneHostStep(remedy.Fixes, "after fixing the cause, to retry immediately", "systemctl restart planed"))
+}
+
+func failingDestinationProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
+	steps := []remedy.Step{
+		showStatusStep,
+		PlaneHostStep(remedy.Fixes, "if its address has changed, run planed setup --for again with the new one", ""),
+		PlaneHostStep(remedy.Fixes, "after fixing the cause, to retry immediately", "systemctl restart planed"),
+	}
+	for _, selector := range doc.FailingDestinations {
+		all = append(all, Problem{DedupKey: selector, Summary: "the plane cannot deliver the alerts for " + selector, RemedySteps: steps})
+	}
+	return all
 }
 
 func undoneRotationProblems(doc *wire.Overview, _ time.Time) (all []Problem) {

@@ -42,6 +42,7 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"backup-piece":      wire.BackupPiece{Schema: wire.SchemaBackupPiece},
 		"overview":          wire.Overview{Schema: wire.SchemaOverview},
 		"notification":      wire.Notification{Schema: wire.SchemaNotification},
+		"scoped-event":      wire.ScopedNotification{Schema: wire.SchemaScopedNotification},
 		"words":             wire.Words{Schema: wire.SchemaWords},
 		"resolved":          wire.Resolved{Schema: wire.SchemaResolved},
 		"counts":            wire.MachineGroupCounts{Schema: wire.SchemaCounts},

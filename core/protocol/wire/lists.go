@@ -134,6 +134,10 @@ type Overview struct {
 	LowDisk *LowDisk `json:"low_disk,omitempty"`
 	// CannotNotify means that the last run of the program of --notify has failed.
 	CannotNotify bool `json:"cannot_notify,omitempty"`
+	// FailingDestinations has the selectors of the destinations of planed setup --for whose last delivery failed.
+	FailingDestinations []string `json:"failing_destinations,omitempty"`
+	// Depot is omitted unless the plane watches a depot on its own host.
+	Depot *DepotHealth `json:"depot,omitempty"`
 	// GateFileReverted means that a retired token was recently written to the gate token file. The plane keeps its current token.
 	GateFileReverted bool `json:"gate_reverted,omitempty"`
 	// UndoneRotations lists the kinds of material whose retired value is valid again after a restore.

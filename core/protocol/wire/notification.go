@@ -68,3 +68,34 @@ type MachineGroup struct {
 	// Cause lists the codes of the blockers, or the names of the failing health checks.
 	Cause string `json:"cause,omitempty"`
 }
+
+// SchemaScopedNotification is the schema of ScopedNotification.
+const SchemaScopedNotification = "fleet.scoped-notification/v1"
+
+// ScopedNotification is what a destination of `planed setup --for` gets. Its recipient is outside the team, so it shares
+// no type with Machine that could gain a field (R65).
+type ScopedNotification struct {
+	Schema    string `json:"schema"`
+	Event     string `json:"event"`
+	NoticedAt Time   `json:"at"`
+	Summary   string `json:"summary"` // as in Notification
+	// Cause has the codes of the blockers, or the code of the warning followed by the names of the failing checks.
+	Cause   string         `json:"cause,omitempty"`
+	Machine *ScopedMachine `json:"machine,omitempty"` // for the events that start with "machine."
+	Group   *ScopedGroup   `json:"group,omitempty"`   // for those that start with "machines."
+}
+
+// ScopedMachine is a machine in a ScopedNotification. The states are omitted if its labels no longer match.
+type ScopedMachine struct {
+	ID        string `json:"id"`
+	Name      string `json:"name"` // at the end of a problem, the name that was reported at its start
+	Presence  string `json:"presence,omitempty"`
+	Lifecycle string `json:"lifecycle,omitempty"`
+	Readiness string `json:"readiness,omitempty"`
+}
+
+// ScopedGroup describes the recipient's machines with the same change and cause.
+type ScopedGroup struct {
+	Count         int              `json:"count"`
+	FirstMachines []MachineSortKey `json:"first"` // up to MaxGroupNames of the machines, sorted by name
+}
