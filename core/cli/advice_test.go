@@ -43,6 +43,9 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
 	}
 
+	f.Overview.Depot = &wire.DepotHealth{Failure: wire.DepotStopped}
+	f.Overview.FailingDestinations = []string{"customer=b"}
+
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
 		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernClock, wire.ConcernOldAgent, wire.ConcernStuck,
 		wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived, wire.ConcernNameTaken} {

@@ -25,7 +25,7 @@ func Command(b installenv.Build) *command.Command {
 		Help: `A depot is storage that both you and your machines reach over outbound HTTPS. Machines upload
 order output to it, encrypted for your workstation and those of your team. fleet run and fleet
 order output read the output from the depot when a machine is not reachable over SSH. Machines
-need no configuration, and the plane does not know about the depot. The depot also transfers
+need no configuration, and the plane holds no key to the depot. The depot also transfers
 files for fleet run --file and --fetch. The built-in depot can relay fleet shell, cp, forward
 and other commands to a machine without a link.
 

@@ -67,12 +67,15 @@ func evaluateNagiosCheck(ctx context.Context, c *factory.Call) (nagiosResult, er
 	}
 
 	items := s.Items()
+	hasOnlyToken := s.TeamMissingLocally && c.Factory.Identity.HasAutomationToken()
 	switch {
 	case len(items) > 0:
 		return worstResult(items), nil
 	case s.depotUsageMissing:
 		return nagiosResult{}, errors.New("the depot has not said how full it is")
-	case s.TeamMissingLocally && c.Factory.Identity.HasAutomationToken():
+	case hasOnlyToken && s.Overview.Depot != nil:
+		return nagiosResult{checkOK, "nothing needs attention; a token cannot check the team's members and releases", items}, nil
+	case hasOnlyToken:
 		return nagiosResult{checkOK, "nothing needs attention; a token cannot check the team's members, releases and depot", items}, nil
 	case s.TeamMissingLocally:
 		return nagiosResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")

@@ -43,18 +43,18 @@ func (f *Factory) OpenChosenDepot() (d *localstate.Depot) {
 	return d
 }
 
-// DepotUsage returns how full the chosen depot is. It returns nil for a bucket, and if the depot does not say.
-func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
+// DepotUsage returns how full the chosen depot is. It returns nil and no error unless that is a built-in depot.
+func (f *Factory) DepotUsage(ctx context.Context) (*depot.Usage, error) {
 	location, err := f.DepotLocation()
 	if err != nil || location == nil || location.Bucket != "" {
-		return nil
+		return nil, nil
 	}
 	usage, err := f.DepotUsageAt(ctx, *location)
 	if err != nil {
 		cmdflags.Verbosef(f.rootCall.Call, "cannot get the depot's usage: %v", err)
-		return nil
+		return nil, err
 	}
-	return &usage
+	return &usage, nil
 }
 
 // DepotUsageAt asks a built-in depot how full it is, with the shares of the team's limited keys.

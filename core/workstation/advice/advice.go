@@ -40,6 +40,7 @@ type Facts struct {
 	CanRelay                 bool // a built-in depot reaches the machines without a link
 	HasDepot                 bool
 	DepotUsage               *depot.Usage
+	DepotUsageErr            error
 	BackupCopy               *BackupCopy // nil unless this workstation keeps copies
 	UnfinishedKeyChanges     []string    // the commands that continue them
 	Team                     *Team       // nil without a team

@@ -14,13 +14,14 @@ import (
 )
 
 // DepotWarnPercent is the percentage of the depot, or of one key's share of it, at which fleet warns that it is filling up.
-const DepotWarnPercent = 75
+const DepotWarnPercent = wire.DepotWarnPercent
 
 // genericAlertItems returns the problems that alertkind.Kinds fully describes, with their text and steps.
 func (f *Facts) genericAlertItems() (items []Item) {
 	for _, kind := range alertkind.Kinds {
 		teamKnowsMore := kind.Name == alertkind.KeyExpiring && f.Team != nil
-		if kind.MachineConcern != nil || kind.DescribedByClient || teamKnowsMore {
+		depotSaidMore := kind.Name == alertkind.DepotFull && f.depotReportsLowSpace()
+		if kind.MachineConcern != nil || kind.DescribedByClient || teamKnowsMore || depotSaidMore {
 			continue
 		}
 		for _, p := range kind.FindProblems(&f.Overview, f.Now) {
@@ -38,6 +39,7 @@ func (f *Facts) planeAndDepotItems() (items []Item) {
 	}
 
 	items = append(items, f.genericAlertItems()...)
+	items = append(items, f.depotOutageItems()...)
 	for _, line := range f.UnfinishedKeyChanges {
 		items = append(items, newItem("keys_unfinished", "stolen or lost keys may still work, because their replacement is unfinished",
 			remedy.Fix("to continue").WithCommandLine(line)))
@@ -180,6 +182,10 @@ func (f *Facts) rotationItem(kind string, behind int) Item {
 	return it
 }
 
+func (f *Facts) depotReportsLowSpace() bool {
+	return f.DepotUsage != nil && (f.DepotUsage.UsedPercent() >= DepotWarnPercent || f.DepotUsage.LowOnInodes)
+}
+
 // depotSpaceItems returns an item for the depot, and for each share of it, that is nearly full.
 func (f *Facts) depotSpaceItems() (items []Item) {
 	if f.DepotUsage == nil {
@@ -188,7 +194,7 @@ func (f *Facts) depotSpaceItems() (items []Item) {
 
 	const raise = "raise MAX_GIB in /etc/fleet-depot/settings and restart depotd"
 	add := func(summary, lastResort string) {
-		it := newItem("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy(f.Caller.fullMemberToAsk()))
+		it := newItem(alertkind.DepotFull, summary, remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy(f.Caller.fullMemberToAsk()))
 		if len(f.Releases) > 0 {
 			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").PerformedBy(f.Caller.fullMemberToAsk()))
 		}
@@ -202,7 +208,7 @@ func (f *Facts) depotSpaceItems() (items []Item) {
 	}
 
 	if f.DepotUsage.LowOnInodes {
-		items = append(items, newItem("depot_full", "the depot's disk is running out of inodes",
+		items = append(items, newItem(alertkind.DepotFull, "the depot's disk is running out of inodes",
 			remedy.Fix("delete other programs' files there, or enlarge the disk").PerformedBy(whoAtDepot)))
 	}
 

@@ -17,7 +17,8 @@ import (
 )
 
 func (f *Facts) allReleaseItems() (items []Item) {
-	if f.ReleasesErr != nil && f.ClockSkewErr == nil && (f.Team == nil || f.Team.SyncErr == nil) { // otherwise another item already reports the cause
+	hasOtherItem := f.ClockSkewErr != nil || isDepotOutage(f.ReleasesErr) || (f.Team != nil && f.Team.SyncErr != nil)
+	if f.ReleasesErr != nil && !hasOtherItem {
 		items = append(items, f.depotErrorItem("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
 	for _, r := range f.Releases {

@@ -1,0 +1,41 @@
+package advice
+
+import (
+	"errors"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/alertkind"
+)
+
+// depotOutage returns the first error that shows that this workstation cannot reach the depot, or nil.
+func (f *Facts) depotOutage() error {
+	var syncErr error
+	if f.Team != nil {
+		syncErr = f.Team.SyncErr
+	}
+
+	for _, err := range []error{syncErr, f.DepotUsageErr, f.ReleasesErr} {
+		if isDepotOutage(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// isDepotOutage is false for a depot that responds with another certificate.
+func isDepotOutage(err error) bool {
+	return errors.Is(err, depot.ErrUnreachable) && !errors.Is(err, depot.ErrPinMismatch)
+}
+
+// depotOutageItems reports an outage that the plane has not noticed, such as that of a depot on another host.
+func (f *Facts) depotOutageItems() []Item {
+	err := f.depotOutage()
+	if err == nil || f.Overview.Depot.IsDown() {
+		return nil
+	}
+
+	it := f.depotErrorItem(alertkind.DepotDown, "", err, "overview")
+	it.Problem = "the depot is down or unreachable: " + fault.Of(err).Msg
+	return []Item{it}
+}
