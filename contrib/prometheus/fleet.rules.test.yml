@@ -285,3 +285,70 @@ tests:
             exp_annotations:
               summary: "Something of the kind certificate expires soon, or has expired."
               description: "planed status names it and the date."
+
+  # PostgreSQL is down for ten minutes, and no alert blames the disk.
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_problems{instance="a",kind="database_unavailable",severity="critical"}', values: '0x5 1x9 0x10'}
+      - {series: 'fleet_store_write_error{instance="a"}', values: '0x5 1x11 0x8'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FleetStoreCannotWrite}
+      - {eval_time: 17m, alertname: FleetStoreCannotWrite}
+      - eval_time: 10m
+        alertname: FleetDatabaseUnavailable
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: A planed cannot use its PostgreSQL database.
+              description: "It rejects all machines and users until the database is back. Check PostgreSQL and the network to it. planed status shows the error."
+
+  # Depot a restarts, b dies, c hangs, and the plane's own depot stops. Another target is no depot.
+  - interval: 1m
+    input_series:
+      - {series: 'up{instance="a"}', values: '1x5 0 1x130'}
+      - {series: 'fleet_depot_connections_limit{instance="a"}', values: '4096x5 stale 4096x130'}
+      - {series: 'up{instance="b"}', values: '1x10 0x130'}
+      - {series: 'fleet_depot_connections_limit{instance="b"}', values: '4096x10 stale'}
+      - {series: 'fleet_depot_healthy{instance="c"}', values: '1x10 0x130'}
+      - {series: 'fleet_problems{kind="depot_down",severity="critical"}', values: '0x10 1x130'}
+      - {series: 'up{instance="other"}', values: '0x140'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: FleetDepotDown}
+      - {eval_time: 2h, alertname: FleetNeedsAttention}
+      - eval_time: 2h
+        alertname: FleetDepotDown
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The depot is down.
+              description: "Files, releases and shells without SSH do not work. Run systemctl status depotd on its host."
+          - exp_labels: {severity: critical, instance: b}
+            exp_annotations:
+              summary: The depot is down.
+              description: "Files, releases and shells without SSH do not work. Run systemctl status depotd on its host."
+          - exp_labels: {severity: critical, instance: c}
+            exp_annotations:
+              summary: The depot is down.
+              description: "Files, releases and shells without SSH do not work. Run systemctl status depotd on its host."
+
+  # A depot fills up and refuses files, while strangers are denied.
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_depot_nearly_full', values: '0x5 1x30'}
+      - {series: 'fleet_depot_refusals_total{reason="full"}', values: '0x5 0+1x30'}
+      - {series: 'fleet_depot_refusals_total{reason="denied"}', values: '0+9x35'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: FleetDepotNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The depot is nearly full.
+              description: "Run fleet depot show. Free space on the depot's disk, or raise MAX_GIB."
+      - eval_time: 30m
+        alertname: FleetDepotRefuses
+        exp_alerts:
+          - exp_labels: {severity: warning, reason: full}
+            exp_annotations:
+              summary: "The depot refuses requests: full."
+              description: "It has reached a limit, or has an internal error. Run fleet depot show, and journalctl -u depotd on its host."

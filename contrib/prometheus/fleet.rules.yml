@@ -22,8 +22,18 @@ groups:
         annotations:
           summary: A planed cannot write to its database, or its certificate has expired.
           description: "Its /healthz answers with 503. planed status names the reason."
+      - alert: FleetDatabaseUnavailable
+        expr: max without (kind, severity) (fleet_problems{kind="database_unavailable"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A planed cannot use its PostgreSQL database.
+          description: "It rejects all machines and users until the database is back. Check PostgreSQL and the network to it. planed status shows the error."
+      # The last write error outlasts an outage of the database.
       - alert: FleetStoreCannotWrite
-        expr: fleet_store_write_error == 1
+        expr: |
+          fleet_store_write_error == 1
+            unless ignoring (kind, severity) max_over_time(fleet_problems{kind="database_unavailable"}[5m]) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -51,11 +61,41 @@ groups:
           summary: The plane cannot process checks.
           description: "{{ $value | humanize }} checks per second fail because of the store."
 
+  # The plane reports on a depot on its own host. For any other, scrape the address in
+  # depotd serve --metrics-listen. To retire that depot, remove its target.
+  - name: fleet-depot
+    rules:
+      - alert: FleetDepotDown
+        expr: |
+          max(fleet_problems{kind="depot_down"}) > 0
+            or fleet_depot_healthy == 0
+            or (up == 0 and max_over_time(fleet_depot_connections_limit[7d]))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The depot is down.
+          description: "Files, releases and shells without SSH do not work. Run systemctl status depotd on its host."
+      - alert: FleetDepotNearlyFull
+        expr: max(fleet_problems{kind="depot_full"}) > 0 or fleet_depot_nearly_full == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The depot is nearly full.
+          description: "Run fleet depot show. Free space on the depot's disk, or raise MAX_GIB."
+      # Anyone can cause a request to be denied, so that reason raises no alert.
+      - alert: FleetDepotRefuses
+        expr: sum by (reason) (rate(fleet_depot_refusals_total{reason!="denied"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The depot refuses requests: {{ $labels.reason }}."
+          description: "It has reached a limit, or has an internal error. Run fleet depot show, and journalctl -u depotd on its host."
+
   - name: fleet-attention
     rules:
       # This covers every kind of problem without a rule of its own. The metric has the label severity.
       - alert: FleetNeedsAttention
-        expr: max by (kind, severity) (fleet_problems{kind!~"silent|blocked|expiring|cannot_write|database_unavailable|gate_refused|rotation"}) > 0
+        expr: max by (kind, severity) (fleet_problems{kind!~"silent|blocked|expiring|cannot_write|database_unavailable|depot_down|depot_full|gate_refused|rotation"}) > 0
         for: 10m
         annotations:
           summary: "Something of the kind {{ $labels.kind }} needs attention."

@@ -3,6 +3,8 @@ package prometheus
 import (
 	"bytes"
 	"io"
+	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -10,11 +12,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/contrib/test/tier"
+	"fleet.example/fleet/core/depot/server"
 )
 
 // promtool returns the path of promtool, which is a part of Prometheus. Without it, the
@@ -127,7 +132,41 @@ func exported(t *testing.T) []byte {
 	}
 	t.Cleanup(func() { p.Kill() })
 
-	resp, err := http.Get("http://" + p.Metrics + "/metrics")
+	return scrape(t, p.Metrics)
+}
+
+func exportedByDepot(t *testing.T) []byte {
+	t.Helper()
+	depot, err := server.Open(server.Config{
+		DataDir: t.TempDir(), SignersFile: emptyFile(t), LimitBytes: 1 << 30, Log: slog.New(slog.DiscardHandler), Now: time.Now,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(depot.Close)
+
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var wg sync.WaitGroup
+	wg.Go(func() { depot.ServeMonitoring(t.Context(), listener, true) })
+	t.Cleanup(wg.Wait)
+	return scrape(t, listener.Addr().String())
+}
+
+func emptyFile(t *testing.T) string {
+	path := filepath.Join(t.TempDir(), "empty")
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func scrape(t *testing.T, address string) []byte {
+	t.Helper()
+	resp, err := http.Get("http://" + address + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,10 +183,10 @@ func exported(t *testing.T) []byte {
 func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
-	metrics := exported(t)
+	metrics, ofDepot := exported(t), exportedByDepot(t)
 
 	names := map[string]bool{"fleet_machines_by_blocker": true} // exported only while a machine has a blocker
-	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllSubmatch(metrics, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllSubmatch(slices.Concat(metrics, ofDepot), -1) {
 		names[string(m[1])] = true
 		if string(m[2]) == "histogram" {
 			for _, part := range []string{"_bucket", "_count", "_sum"} {
@@ -169,7 +208,7 @@ func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	}
 
 	if len(unknown) > 0 {
-		t.Errorf("the rules or the dashboard use metrics that a plane does not export: %v", unknown)
+		t.Errorf("the rules or the dashboard use metrics that neither a plane nor a depot exports: %v", unknown)
 	}
 
 	for _, never := range regexp.MustCompile(`m_[a-z2-7]{26}|box-\d`).FindAll(metrics, -1) {
@@ -178,5 +217,6 @@ func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 
 	if tool, err := exec.LookPath("promtool"); err == nil || os.Getenv("FLEET_PROMTOOL") == "required" {
 		run(t, metrics, tool, "check", "metrics")
+		run(t, ofDepot, tool, "check", "metrics")
 	}
 }
