@@ -137,8 +137,6 @@ type TeamState struct {
 	ListDigest string `json:"list,omitempty"` // the digest of the list in force, if the depot holds a chain
 	// FormerKeysInSigners has the fingerprints of the team's former keys that are in the depot's file of signers.
 	FormerKeysInSigners []string `json:"in_signers,omitempty"`
-	// KeepsDirectories is always true. Only the fleet of 0.1.0-3752 reads it.
-	KeepsDirectories bool `json:"keeps_directories,omitempty"`
 }
 
 // TeamState asks the depot about the team with this ID.

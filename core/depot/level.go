@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// ErrTooOld means that depotd states no level, and has refused a request that it may not know.
+// ErrTooOld means that depotd is unsupported, and has refused a request that it may not know.
 var ErrTooOld = errors.New("depotd is too old for this fleet; upgrade the server with fleet setup USER@HOST --upgrade, or its fleet-plane package")
 
 // newRefusal returns the error for a response that is not a success.

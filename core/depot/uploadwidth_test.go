@@ -28,7 +28,6 @@ func TestUploadWidensOnlyIfDepotResumesEachPiece(t *testing.T) {
 	}{
 		{"connections to spare", http.Header{wire.HeaderLevel: {"2"}, HeaderSpare: {"8444"}}, maxParallelPieces},
 		{"busy", http.Header{wire.HeaderLevel: {"2"}, HeaderSpare: {TextBusy}}, 1},
-		{"release 0.1.0-3752", http.Header{wire.HeaderLevel: {wire.LevelStated.String()}}, 1},
 		{"no level", nil, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {

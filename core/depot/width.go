@@ -6,8 +6,6 @@ import (
 	"net/url"
 	"sync/atomic"
 	"time"
-
-	"fleet.example/fleet/core/protocol/wire"
 )
 
 // A transfer's width is the number of its connections. All but one are optional, and both the depot and the link limit them.
@@ -52,7 +50,7 @@ func initialWidth(objects int) int {
 // dropHeadStart closes the open connection before a wide transfer, because it would fill the link and end the others' slow start.
 // It reports whether it did.
 func (c *Client) dropHeadStart(objects int, isUpload bool, limit *WidthLimit) bool {
-	isWide := objects > maxParallelPieces && min(c.allowedWidth(isUpload, false), limit.get()) > 1
+	isWide := objects > maxParallelPieces && min(c.allowedWidth(isUpload), limit.get()) > 1
 	if !isWide || c.sharesTransport {
 		return false
 	}
@@ -85,7 +83,7 @@ func (s *linkState) sample() linkSample {
 }
 
 // allowedWidth returns the width that the depot allows, judging by its latest response.
-func (c *Client) allowedWidth(isUpload, isFast bool) int {
+func (c *Client) allowedWidth(isUpload bool) int {
 	header := c.link.lastHeader.Load()
 	if header == nil {
 		return 1
@@ -96,14 +94,10 @@ func (c *Client) allowedWidth(isUpload, isFast bool) int {
 		return 1
 	case c.usesPlanePort() && spare != planePort: // nginx may be in between, whose few connections also carry check-ins
 		return 1
-	case spare == "" && isUpload: // an older depotd resumes only one upload for each order
+	case spare == "" && isUpload: // a bucket
 		return 1
-	case spare != "", header.Get(wire.HeaderLevel) == "": // a bucket states no level
-		return MaxWidth
-	case isFast: // an older depotd cannot decline a connection
-		return maxParallelPieces
 	}
-	return 1
+	return MaxWidth
 }
 
 // usesPlanePort reports whether the client reaches depotd on port 443.

@@ -137,7 +137,7 @@ func benchmarkCheckIn(b *testing.B, g *gatetoken.Gate, token string, orders int,
 	}
 
 	leaveOrders(b, st, did.Row.ID, orders)
-	body := []byte(`{"name":"box","level":1,"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[]}}`)
+	body := []byte(`{"name":"box","level":2,"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[]}}`)
 	req := httptest.NewRequest("POST", wire.PathCheckIn, nil)
 	req.Header.Set("Authorization", "Bearer "+did.Row.ID+"."+s.Reveal())
 	if token != "" {

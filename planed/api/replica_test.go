@@ -65,15 +65,15 @@ func TestOutdatedReplicaServesNobody(t *testing.T) { // R22, R23
 }
 
 func TestReplicaRefusesToStartBesideUnsupportedOne(t *testing.T) {
-	const old, previous = "0.1.0-3559-g0363916ce", "0.1.0-3752-g3654ed15f"
+	const old, previous = "0.1.0-3752-g3654ed15f", "0.1.0-3948-gd2afd6b51"
 	for _, test := range []struct {
 		name     string
 		peer     admin.Replica
 		age      time.Duration
 		wantCode string
 	}{
-		{"an old replica", admin.Replica{Name: "a", Version: old, State: admin.ReplicaServing}, 0, tooold.CodePlane},
-		{"the previous release", admin.Replica{Name: "a", Version: previous, Level: wire.LevelStated, State: admin.ReplicaServing}, 0, ""},
+		{"an old replica", admin.Replica{Name: "a", Version: old, Level: wire.LevelStated, State: admin.ReplicaServing}, 0, tooold.CodePlane},
+		{"the previous release", admin.Replica{Name: "a", Version: previous, Level: wire.LevelContent, State: admin.ReplicaServing}, 0, ""},
 		{"a stated level", admin.Replica{Name: "a", Version: old, Level: wire.CurrentLevel, State: admin.ReplicaServing}, 0, ""},
 		{"a stopped replica", admin.Replica{Name: "a", Version: old, State: admin.ReplicaStopped}, 0, ""},
 		{"a crashed replica", admin.Replica{Name: "a", Version: old, State: admin.ReplicaServing}, time.Minute, ""},

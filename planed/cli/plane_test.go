@@ -305,7 +305,7 @@ func (b *box) post(path string, s secret.Text, body string) (int, []byte, error)
 	return resp.StatusCode, out, err
 }
 
-const dialIfRunning = `{"name":"box","level":1,"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[]}}`
+const dialIfRunning = `{"name":"box","level":2,"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[]}}`
 
 // checkIn sends a check-in and decodes the answer.
 func (b *box) checkIn(body string) (int, wire.CheckAnswer, wire.Error) {

@@ -61,7 +61,7 @@ func (m *Instance) RequireSupportedPeers(ctx context.Context, name string) error
 	for _, r := range all {
 		if r.Name != name && r.State == admin.ReplicaServing && r.Level.IsTooOld() {
 			return fault.New(fault.Refused, tooold.CodePlane, "the replica %s has version %s, which is too old to run beside this planed", r.Name, r.Version).
-				WithHint("upgrade every replica to 0.1.0-3752 first, or stop all old replicas, and wait 30 seconds before you start this one")
+				WithHint("upgrade every replica to 0.1.0-3948 first, or stop all old replicas, and wait 30 seconds before you start this one")
 		}
 	}
 	return err

@@ -44,7 +44,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 		Capacity:  &wire.Capacity{CPUs: 4, Load: 0.5, MemoryBytes: 6 << 30, DiskBytes: 200 << 20},
 	}
 
-	must(s.t, json.Unmarshal([]byte(`{"level":1,"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
+	must(s.t, json.Unmarshal([]byte(`{"level":2,"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
 	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
 		Presented:  machine.Bearer(secret.FromString(name).Digest()),
 		Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 1},

@@ -53,7 +53,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-const body = `{"boot":"7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e","name":"box","level":1,"version":"1.0.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","severity":"warn","detail":"sessions end at logout","remedy":"loginctl enable-linger"}]},"have":{"gate":1,"url":1,"trust":1},` +
+const body = `{"boot":"7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e","name":"box","level":2,"version":"1.0.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","severity":"warn","detail":"sessions end at logout","remedy":"loginctl enable-linger"}]},"have":{"gate":1,"url":1,"trust":1},` +
 	`"signers":["SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"],"answers":["logs","probe"],` +
 	`"capacity":{"cpus":2,"load":0,"memory_free_bytes":4294967296,"disk_free_bytes":68719476736,"sessions":0,"orders":0}}`
 

@@ -173,18 +173,13 @@ func (team *changingTeam) removesColleague() {
 	team.firstMember().must("fleet", "run", "--all", "--", "true")
 }
 
-// leavesGit upgrades the team. The released client refuses it on each kind of computer. It returns a member who
-// still has that client.
+// leavesGit upgrades the team. It returns a member who still has the released client.
 func (team *changingTeam) leavesGit() *computer {
 	w := team.now
 	dir := w.dir + "/team"
 	ada := team.old.newComputer("ada")
 	w.must("fleet", "team", "add", "ada", "--key", ada.key+".pub", "--invite", w.dir+"/ada.invite")
 	ada.must("fleet", "team", "use", dir, "--invite-file", w.dir+"/ada.invite")
-	pin := ada.status().Pin
 	w.must("fleet", "team", "upgrade", "--yes")
-	team.old.fails(1, "needs_a_newer_fleet", "run", "web", "--", "true")
-	ada.fails(9, "needs-a-newer-fleet", "run", "web", "--", "true")
-	team.old.newComputer("job").fails(9, "needs a newer fleet", "--team", dir, "--team-pin", pin, "ls")
 	return ada
 }

@@ -15,7 +15,7 @@ import (
 // TestOldAgentIsListedAndUpdated checks what a user sees of an agent that is too old, until a connection updates it.
 func TestOldAgentIsListedAndUpdated(t *testing.T) { // R4
 	t.Parallel()
-	released.Each(t, released.Between(released.Second, released.Fifteenth), testOldAgentIsListedAndUpdated)
+	released.Each(t, released.Between(released.Second, released.Sixteenth), testOldAgentIsListedAndUpdated)
 }
 
 func testOldAgentIsListedAndUpdated(t *testing.T, release released.Release) {
@@ -70,7 +70,7 @@ func testOldAgentIsListedAndUpdated(t *testing.T, release released.Release) {
 // TestSetupUpgradesOldServer follows the hint of a plane that is older than the previous release.
 func TestSetupUpgradesOldServer(t *testing.T) { // R4
 	t.Parallel()
-	released.Each(t, []released.Release{released.Seventh, released.Fifteenth}, func(t *testing.T, release released.Release) {
+	released.Each(t, []released.Release{released.Seventh, released.Sixteenth}, func(t *testing.T, release released.Release) {
 		t.Parallel()
 		lab.Need(t)
 		old := release.Need(t).Bin

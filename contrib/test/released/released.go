@@ -94,7 +94,7 @@ var (
 )
 
 // IsAgentTooOld reports whether the release's agent gets only what an upgrade needs.
-func (r Release) IsAgentTooOld() bool { return slices.Contains(Before(Sixteenth), r) }
+func (r Release) IsAgentTooOld() bool { return slices.Contains(Before(Seventeenth), r) }
 
 // Since returns oldest and all later releases. Tests use it for a feature that the earlier releases lack.
 func Since(oldest Release) []Release { return All[slices.Index(All, oldest):] }

@@ -47,7 +47,7 @@ func TestRollingUpgradeFromRelease(t *testing.T) { // R23, R38
 // TestDatabaseOfReleaseOpens upgrades all replicas at once, because only the latest release may serve beside this one.
 func TestDatabaseOfReleaseOpens(t *testing.T) { // R23
 	slow(t)
-	released.Each(t, released.Between(released.Second, released.Fifteenth), func(t *testing.T, release released.Release) {
+	released.Each(t, released.Between(released.Second, released.Sixteenth), func(t *testing.T, release released.Release) {
 		w := newWorldOf(t, release.Need(t).Planed(), pgtest.NewDatabase(t), longIntervalFlag)
 		m := w.admit("direct")
 		w.order(m, "before", 0)

@@ -18,8 +18,7 @@ func batchPath(submitter, id string) string {
 // They are all true for a machine that has never checked in.
 type AgentSupport struct {
 	UTCOffset string // wire.FactUTCOffset, or ""
-	Level     wire.Level
-	IsTooOld  bool // see wire.Level.IsTooOld
+	IsTooOld  bool   // see wire.Level.IsTooOld
 
 	PredatesBatches, LacksDepotPuts, LacksCompression bool
 }
@@ -44,16 +43,13 @@ func (c *Client) AgentSupport(ctx context.Context, machines []string) (map[strin
 		for offset, ids := range answer.MachinesByUTCOffset {
 			mark(ids, func(a *AgentSupport) { a.UTCOffset = offset })
 		}
-		for level, ids := range answer.MachinesByLevel {
-			mark(ids, func(a *AgentSupport) { a.Level = level })
-		}
 		mark(answer.OlderAgentMachines, func(a *AgentSupport) { a.PredatesBatches = true })
 		mark(answer.WithoutDepotPuts, func(a *AgentSupport) { a.LacksDepotPuts = true })
 		mark(answer.WithoutReleases, func(a *AgentSupport) { a.LacksCompression = true }) // both came in the same version
 
-		// The plane of 0.1.0-3752 names only the oldest agents. A machine that has never checked in also states no level.
-		mark(answer.MachinesByLevel[wire.LevelUnstated], func(a *AgentSupport) { a.IsTooOld = !a.PredatesBatches })
-		mark(answer.TooOldMachines, func(a *AgentSupport) { a.IsTooOld = true })
+		// The plane of 0.1.0-3948 still supports LevelStated.
+		tooOld := slices.Concat(answer.TooOldMachines, answer.MachinesByLevel[wire.LevelStated])
+		mark(tooOld, func(a *AgentSupport) { a.IsTooOld = true })
 	}
 
 	return agents, nil

@@ -5,8 +5,6 @@ import (
 	"net/url"
 	"time"
 
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -68,16 +66,12 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 	return all, nil
 }
 
-// DeletedMachines returns the deleted machines that have events. An older plane has none.
+// DeletedMachines returns the deleted machines that have events.
 func (c *Client) DeletedMachines(ctx context.Context) (all []wire.FormerMachine, err error) {
 	const maxPages = 100 // far more than a plane keeps
 	after := ""
 	for range maxPages {
 		page, err := request[wire.DeletedMachines](ctx, c, "GET", wire.PathDeletedMachines+"?after="+url.QueryEscape(after), nil)
-		if code := fault.CodeOf(err); code == wire.CodeNotFound || code == tooold.CodePlane {
-			return nil, nil
-		}
-
 		all = append(all, page.Machines...)
 		if err != nil || !page.HasMore || len(page.Machines) == 0 {
 			return all, err

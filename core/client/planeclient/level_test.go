@@ -17,7 +17,7 @@ func TestPlaneWithoutLevelIsTooOld(t *testing.T) {
 		isTooOld     bool
 	}{
 		{"this release", wire.CurrentLevel.String(), http.StatusOK, false},
-		{"a missing object", wire.LevelStated.String(), http.StatusNotFound, false},
+		{"a missing object", wire.LevelContent.String(), http.StatusNotFound, false},
 		{"an old plane's answer", "", http.StatusOK, true},
 		{"an old plane's refusal", "", http.StatusBadRequest, true},
 		{"a gateway's refusal", "", http.StatusForbidden, false},

@@ -67,7 +67,7 @@ func TestNamedDatabaseBringsItsCompanions(t *testing.T) { // R62
 		{name: "excluded companion", paths: "m.db", exclude: "*-shm", want: "m.db m.db-wal"},
 		{name: "refused companion", paths: "m.db notes", refused: "m.db-wal", want: "notes", failure: "incomplete without m.db-wal"},
 	} {
-		for mode, held := range map[string]*wire.HeldFiles{"whole": nil, "changes": wire.NewHeldFiles(nil, MaxBytes, wire.CurrentLevel)} {
+		for mode, held := range map[string]*wire.HeldFiles{"whole": nil, "changes": wire.NewHeldFiles(nil, MaxBytes)} {
 			t.Run(c.name+"/"+mode, func(t *testing.T) {
 				configure := func(p *Packer) {
 					p.Held = held

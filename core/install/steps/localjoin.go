@@ -33,16 +33,11 @@ func (l LocalMaintainer) CheckManager(ctx context.Context, manager string) (*wir
 	return doc, err
 }
 
-// Activate runs the Activation of the current version. If callerConfirms is set, the caller holds the lock and waits for the check-in.
-func (l LocalMaintainer) Activate(ctx context.Context, manager string, callerConfirms bool) (*wire.ServiceRegistration, error) {
+// Activate runs the Activation of the current version.
+func (l LocalMaintainer) Activate(ctx context.Context, manager string) (*wire.ServiceRegistration, error) {
 	doc := &wire.ServiceRegistration{Schema: wire.SchemaRegistered}
 	p := l.newJoinDeps(doc).NewStepRunner("")
-	load := (*Installation).LockAndLoad
-	if callerConfirms {
-		load = (*Installation).LoadRecordAndState
-	}
-
-	inst, err := l.findAndLock(ctx, p, load)
+	inst, err := l.findAndLock(ctx, p, (*Installation).LockAndLoad)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +56,7 @@ func (l LocalMaintainer) Activate(ctx context.Context, manager string, callerCon
 	doc.Caveats = append(doc.Caveats, a.Registration.Caveats...)
 	doc.StopsAtLogout = a.Registration.LingerBlocker
 	doc.LeftStopped = inst.DiskState.HasStopLatch
-	if err == nil && !callerConfirms && !doc.LeftStopped {
+	if err == nil && !doc.LeftStopped {
 		_, err = a.AwaitCheckInAndCommit(ctx)
 	}
 	return doc, withLocalHint(err)

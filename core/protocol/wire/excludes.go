@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Excludes has the patterns of --exclude. A machine needs LevelContent for them.
+// Excludes has the patterns of --exclude.
 type Excludes []string
 
 // Check returns an error unless Match gives every pattern the meaning that it has in rsync.

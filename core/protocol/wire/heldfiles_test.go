@@ -9,17 +9,11 @@ import (
 )
 
 func TestFullListOfHeldFilesFitsOrderAndMissesNothing(t *testing.T) { // R62
-	for _, level := range []Level{LevelStated, LevelContent} {
-		t.Run(level.String(), func(t *testing.T) { testFullList(t, level) })
-	}
-}
-
-func testFullList(t *testing.T, level Level) {
 	var files []HeldFile
 	for i := range MaxHeldFiles {
 		files = append(files, HeldFile{fmt.Sprint("old", i), 1, FileTime{ModTime: int64(i)}})
 	}
-	held := NewHeldFiles(files, math.MaxInt64, level)
+	held := NewHeldFiles(files, math.MaxInt64)
 	for i := range MaxHeldStarts {
 		held.Starts[NameDigest(fmt.Sprint(i))] = FileStart{Size: math.MaxInt64, SHA256: make([]byte, 32)}
 	}
@@ -37,20 +31,14 @@ func testFullList(t *testing.T, level Level) {
 	if text, _ := json.Marshal(held); len(text) > MaxOrderText-reserved {
 		t.Errorf("the list takes %d bytes, want at most %d", len(text), MaxOrderText-reserved)
 	}
-	if NewHeldFiles(nil, 1, level).Salt == held.Salt {
+	if NewHeldFiles(nil, 1).Salt == held.Salt {
 		t.Error("two orders have the same salt")
 	}
 }
 
 func TestHashOfHeldFileNeverChanges(t *testing.T) {
-	// printf 'salt 3 -5 data/a' | sha256sum
-	hash, _ := hex.DecodeString("fa7966385902e9c8")
-	if held := (HeldFiles{Salt: "salt", Hashes: hash}); !held.Has(HeldFile{"data/a", 3, FileTime{-5, 7, true}}) {
-		t.Error("the file is not found")
-	}
-
 	// The start of the hash of 'salt 3 -5 7 true ', and then of 'salt 3 -5 7 true data/a'.
-	hash, _ = hex.DecodeString("016f5cb0c6519a4c")
+	hash, _ := hex.DecodeString("016f5cb0c6519a4c")
 	held := HeldFiles{Salt: "salt", Hashes: hash, ByContent: true}
 	if !held.Has(HeldFile{"data/a", 3, FileTime{-5, 7, true}}) || held.CountAlike(HeldFile{"data/b", 3, FileTime{-5, 7, true}}) != 1 {
 		t.Error("the file is not found by content")

@@ -9,9 +9,9 @@ type Level int
 const (
 	// LevelUnstated is the level of release 0.1.0-3559 and all earlier ones, which send none.
 	LevelUnstated Level = iota
-	// LevelStated is the first level that programs send.
+	// LevelStated is the level of release 0.1.0-3752, the first that sends one.
 	LevelStated
-	// LevelContent is the level of the release after 0.1.0-3752. Its agents know Excludes and HeldFiles.ByContent.
+	// LevelContent is the level of release 0.1.0-3948, the oldest that is supported.
 	LevelContent
 
 	// CurrentLevel is the level of this program.
@@ -27,7 +27,7 @@ func (l Level) String() string { return strconv.Itoa(int(l)) }
 
 // IsTooOld reports whether a program at this level is unsupported. Such a server is refused, and such an agent gets only what an
 // upgrade needs. Never let the result relax a check, because it often rests on the plane's word.
-func (l Level) IsTooOld() bool { return l < LevelStated }
+func (l Level) IsTooOld() bool { return l < LevelContent }
 
 // ParseLevel returns the level in a value of HeaderLevel, or LevelUnstated if there is none.
 func ParseLevel(header string) Level {

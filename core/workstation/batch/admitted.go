@@ -120,7 +120,7 @@ func (p *Plan) adjustForUnjoined(ctx context.Context) {
 		audienceKey, err := p.client.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
 		if notJoined || (err == nil && p.client.isNewRatherThanOld(ctx, po.ID, audienceKey)) {
-			po.agent = planeclient.AgentSupport{Level: wire.CurrentLevel}
+			po.agent = planeclient.AgentSupport{}
 		}
 
 		leftOut := notJoined && (po.job.Filter != nil || po.job.Work.Release != nil)
@@ -146,5 +146,5 @@ func (c *Client) isNewRatherThanOld(ctx context.Context, machine string, audienc
 		return false
 	}
 	row, err := c.Client.Machine(ctx, machine) // it may have checked in since the plane's last response
-	return err == nil && (row.Agent.Version == "" || slices.Contains(row.Agent.FeatureAnswers, wire.FeatureReleases))
+	return err == nil && !row.Agent.IsTooOld()
 }

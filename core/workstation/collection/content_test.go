@@ -125,15 +125,10 @@ func TestFilesOfOneSizeAndTimeAreToldApart(t *testing.T) { // R62
 
 func TestExistingCollectionIsNotFetchedAgain(t *testing.T) {
 	s := newSite(t)
-	s.level = wire.LevelStated
 	s.shell("echo a >a; seq 300 >b")
 	s.collect()
 	must(t, s.root.RemoveAll(indexDir))
-	if got := s.collect(); got.FileCount != 0 {
-		t.Errorf("an older agent sent %+v", got.Changes)
-	}
 
-	s.level = wire.LevelContent
 	s.shell("mv b c")
 	if got := s.collect(); got.Bytes != 0 || got.HasMore || s.collect().FileCount != 0 || len(s.files("moor")) != 3 {
 		t.Errorf("got %+v, want only hashes, once", got)
@@ -150,10 +145,8 @@ func TestDiskThatIgnoresTimes(t *testing.T) {
 	e.LocalTime = 77e9
 	x.put(e)
 	must(t, errors.Join(x.store(), s.root.Chtimes("moor/data/a", time.Time{}, time.Unix(77, 0))))
-	for _, s.level = range []wire.Level{wire.LevelStated, wire.LevelContent} {
-		if got := s.collect(); got.FileCount != 0 {
-			t.Errorf("%+v travelled again", got.Changes)
-		}
+	if got := s.collect(); got.FileCount != 0 {
+		t.Errorf("%+v travelled again", got.Changes)
 	}
 }
 
@@ -168,35 +161,32 @@ func TestDatabaseAndCompanionsChangeTogether(t *testing.T) { // R62
 		}
 	}
 
-	for _, level := range []wire.Level{wire.LevelStated, wire.LevelContent} {
-		s := newSite(t)
-		s.level = level
-		s.shell(open + "; echo text >notes; echo text >notes-journal")
-		s.collect()
-		s.shell("touch m.db") // the companions are confirmed
-		s.collect()
-		wantRows(s, "1")
-		s.wantKept()
+	s := newSite(t)
+	s.shell(open + "; echo text >notes; echo text >notes-journal")
+	s.collect()
+	s.shell("touch m.db") // the companions are confirmed
+	s.collect()
+	wantRows(s, "1")
+	s.wantKept()
 
-		s.shell(open)
-		late := s.pack(filearchive.MaxBytes)
-		s.shell(closed + "; rm notes-journal; echo other >notes")
-		s.collect()
-		wantRows(s, "3002")
-		_, err := s.Save("id", bytes.NewReader(late), true)
-		must(t, err)
-		if got := slices.Sorted(maps.Keys(s.files("moor/data"))); !slices.Equal(got, []string{"m.db", "notes", "notes-journal"}) {
-			t.Errorf("got the files %q", got)
-		}
-
-		s.shell(closed + "; " + open)
-		if !s.save(s.pack(30_000)).HasMore {
-			t.Fatal("the database was not cut")
-		}
-		wantRows(s, "3002")
-		s.collect()
-		wantRows(s, "6003")
+	s.shell(open)
+	late := s.pack(filearchive.MaxBytes)
+	s.shell(closed + "; rm notes-journal; echo other >notes")
+	s.collect()
+	wantRows(s, "3002")
+	_, err := s.Save("id", bytes.NewReader(late), true)
+	must(t, err)
+	if got := slices.Sorted(maps.Keys(s.files("moor/data"))); !slices.Equal(got, []string{"m.db", "notes", "notes-journal"}) {
+		t.Errorf("got the files %q", got)
 	}
+
+	s.shell(closed + "; " + open)
+	if !s.save(s.pack(30_000)).HasMore {
+		t.Fatal("the database was not cut")
+	}
+	wantRows(s, "3002")
+	s.collect()
+	wantRows(s, "6003")
 }
 
 func TestNamedDatabaseIsCollectedWithItsCompanions(t *testing.T) { // R62

@@ -3,7 +3,6 @@ package team
 import (
 	"cmp"
 	"context"
-	"errors"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -60,7 +59,7 @@ func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
 		}
 	}
 
-	err = errors.Join(teamdir.RemoveOldFormatFiles(v.Dir), teamdir.HideListsFromOldFleet(v.Dir))
+	err = teamdir.RemoveOldFormatFiles(v.Dir)
 	return editor.rereadAfterWrite(ctx, err)
 }
 

@@ -65,7 +65,7 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 }
 
 // Upgrade writes the member list that marks the team as upgraded. That list names the carrier, which distributes the
-// directory: git or the depot. The caller must then run RemoveOldFormatFiles and HideListsFromOldFleet.
+// directory: git or the depot. The caller must then run RemoveOldFormatFiles.
 func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.convertToChain(carrier)

@@ -3,10 +3,8 @@ package teamdir
 import (
 	"bytes"
 	"path/filepath"
-	"strings"
 
 	"fleet.example/fleet/core/protocol/teamlist"
-	"fleet.example/fleet/core/system/durable"
 )
 
 // After a team is upgraded, an older fleet must refuse its directory, which it would misread. Older agents, however,
@@ -42,30 +40,4 @@ func restoreSignatureHeader(content []byte) teamlist.SignedFile {
 		return content
 	}
 	return bytes.Replace(content, []byte(fencedSignature), []byte(signatureBegins), 1)
-}
-
-// HideListsFromOldFleet rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise
-// that fleet would keep using the outdated lists. It is safe to run again.
-func HideListsFromOldFleet(dir string) error {
-	found, err := listFileNames(dir, ListsDir)
-	for _, name := range found {
-		if !isChainListName(name) || strings.HasSuffix(name, fencedSuffix) {
-			continue
-		}
-
-		name = filepath.Join(ListsDir, name)
-		f, err := readNormalizedFile(dir, name, teamlist.MaxFile)
-		if err != nil {
-			continue // an older fleet cannot read it either
-		}
-
-		if err := (dirWriter{dir: dir, teamUpgraded: true}).write(name, f); err != nil {
-			return err
-		}
-		if err := durable.Remove(filepath.Join(dir, name)); err != nil {
-			return err
-		}
-	}
-
-	return err
 }
