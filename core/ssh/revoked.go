@@ -2,13 +2,10 @@ package ssh
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"os/exec"
-	"time"
 
+	"github.com/hiddeco/sshsig/krl"
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
@@ -22,8 +19,6 @@ const (
 	krlMagic = "SSHKRL\n\x00"
 	// maxRevokedFileSize is the maximum size of a RevokedHostKeys file, in bytes.
 	maxRevokedFileSize = 64 << 20
-	// krlTimeout limits how long ssh-keygen searches a revocation list.
-	krlTimeout = 10 * time.Second
 )
 
 // checkRevoked returns an error if a RevokedHostKeys file lists the host key. As in ssh, a missing,
@@ -58,7 +53,11 @@ func isRevoked(file string, key ssh.PublicKey) (bool, error) {
 		return false, fmt.Errorf("%s is larger than %d bytes", file, maxRevokedFileSize)
 	}
 	if bytes.HasPrefix(b, []byte(krlMagic)) {
-		return inKRL(file, key)
+		list, err := krl.ParseBinary(b)
+		if err != nil {
+			return false, fmt.Errorf("%s: %w", file, err)
+		}
+		return list.IsRevoked(key), nil
 	}
 
 	number := 0
@@ -82,26 +81,4 @@ func isRevoked(file string, key ssh.PublicKey) (bool, error) {
 	}
 
 	return false, nil
-}
-
-// inKRL reports whether a key revocation list (KRL) contains the key. It runs ssh-keygen instead of parsing the
-// list, because the format is complex.
-func inKRL(file string, key ssh.PublicKey) (bool, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), krlTimeout)
-	defer cancel()
-
-	cmd := exec.CommandContext(ctx, "ssh-keygen", "-Q", "-f", file, "/dev/stdin")
-	cmd.Stdin = bytes.NewReader(ssh.MarshalAuthorizedKey(key))
-	cmd.WaitDelay = time.Second
-	out, err := cmd.CombinedOutput()
-
-	var exit *exec.ExitError
-	switch {
-	case err == nil && bytes.Contains(out, []byte(": ok")):
-		return false, nil
-	case errors.As(err, &exit) && exit.ExitCode() == 1 && bytes.Contains(out, []byte("REVOKED")):
-		return true, nil
-	}
-
-	return false, fmt.Errorf("ssh-keygen cannot search %s: %w: %s", file, err, bytes.TrimSpace(out))
 }
