@@ -22,6 +22,7 @@ type Flag struct {
 	kind               flagKind
 	hidden             bool
 	internal           bool
+	shadowedName       string // see ShadowingBool
 	required           bool
 	keepSpace          bool
 	defaultsOnInStrict bool
@@ -127,6 +128,14 @@ func (f Flag) HiddenAlias(name string) Flag {
 	return f
 }
 
+// ShadowingBool is like Bool for a command's flag that has the name of a global flag. After the command's name, the name
+// means this flag. The global flag can still come before the command's name, or from the environment or the configuration.
+func ShadowingBool(into *bool, name, usage string) Flag {
+	f := Bool(into, "own-"+name, usage) // each flag's value needs a separate key
+	f.shadowedName = name
+	return f
+}
+
 // Env names the environment variable that sets the flag if the command line does not.
 func (f Flag) Env(variable string) Flag {
 	f.envVar = variable
@@ -215,6 +224,9 @@ const (
 
 // names returns the flag's name and its alias, if it has one.
 func (f *Flag) names() []string {
+	if f.shadowedName != "" {
+		return []string{f.shadowedName}
+	}
 	if f.alias == "" {
 		return []string{f.name}
 	}
@@ -223,9 +235,22 @@ func (f *Flag) names() []string {
 
 // lookup returns the flag with this name or alias, or nil.
 func (list Flags) lookup(name string) *Flag {
+	if f := list.shadowing(name); f != nil {
+		return f
+	}
 	for i := range list {
 		if f := &list[i]; name != "" && (f.name == name || f.alias == name || f.hiddenAlias == name) {
 			return f
+		}
+	}
+	return nil
+}
+
+// shadowing returns the flag that hides the global flag with this name, or nil.
+func (list Flags) shadowing(name string) *Flag {
+	for i := range list {
+		if name != "" && list[i].shadowedName == name {
+			return &list[i]
 		}
 	}
 	return nil
