@@ -9,7 +9,7 @@
 //	members/    the member lists (teamlist.List)
 //	people/     the SSH keys and workstations that members added for themselves (teamlist.KeyAddition)
 //	machines/   changes to machines' entries (change)
-//	settings/   changes to the team's settings, and invitations
+//	settings/   changes to the team's settings and plugin pins, and invitations
 //	images/     changes that record or retire disk images
 //	keys/       the team's private age keys, each encrypted for one workstation
 //
@@ -26,7 +26,7 @@
 //  1. A workstation accepts a member list only if it descends from the list that it accepted before, or from the user's
 //     pin. At a fork, it never picks a branch by itself.
 //  2. A change is valid only while its signer is a full key of the team, or an administrator has adopted it. Only an
-//     administrator can change the team's plane or depot.
+//     administrator can change the team's plane, depot or plugin pins.
 //  3. A workstation keeps what it has accepted, even if the file is later deleted, damaged or rolled back.
 //  4. A workstation sends machines no right that its checkout does not grant, and encrypts only for the workstations that
 //     are in its checkout. Reverting an unwanted addition in git therefore stops it from spreading.

@@ -124,6 +124,8 @@ func (a *AcceptedState) partsLastSetBy(matches func(acceptedChange) bool) (parts
 func (a *AcceptedState) describeParts(parts []partID) (lines []string) {
 	for i, p := range parts {
 		switch m := a.Machines[p.subject].Value; {
+		case p.subject == "" && strings.HasPrefix(p.partName, partPluginPrefix): // these sort after the other settings
+			lines = append(lines, a.View.describePin(p.partName))
 		case i > 0 && parts[i-1].subject == p.subject:
 			lines[len(lines)-1] += ", " + p.partName
 		case p.subject == "":

@@ -66,6 +66,8 @@ type ChainView struct {
 	// ListWithheld is true if a fork or a missing member list makes it unclear who has access. This workstation then sends
 	// no member list to machines or the depot.
 	ListWithheld bool `json:"withheld,omitempty"`
+	// PluginPins holds the plugins that the team has pinned, sorted by name.
+	PluginPins []PluginPin `json:"plugins,omitempty"`
 }
 
 // ForkBranch describes the newest member list on one branch of a fork.
@@ -136,6 +138,9 @@ func DirStamp(dir string) string {
 			add(filepath.Join(sub, name))
 			if strings.HasSuffix(name, fencedSuffix) { // an older fleet skips this file, so a view that it stored must not look current
 				fmt.Fprintln(h, fencedSuffix)
+			}
+			if sub == SettingsDir && strings.Contains(name, pinFileMark) { // likewise, its view has no pins
+				fmt.Fprintln(h, pinFileMark)
 			}
 		}
 	}

@@ -125,7 +125,12 @@ func (w Writer) writeChange(c change) error {
 		sub = SettingsDir
 	}
 
-	name := nameWithDigest(fmt.Sprintf("%04d-%04d", c.ListNumber, c.SequenceNumber), f)
+	stem := fmt.Sprintf("%04d-%04d", c.ListNumber, c.SequenceNumber)
+	if len(c.Settings.pluginNames()) > 0 {
+		stem += pinFileMark
+	}
+
+	name := nameWithDigest(stem, f)
 	if len(f) > maxChangeBytes {
 		return fmt.Errorf("cannot write the change: it would be larger than %d bytes", maxChangeBytes)
 	}
