@@ -178,15 +178,17 @@ func (deps Deps) acceptOrReuseState(ctx context.Context) (*teamdir.AcceptedState
 }
 
 // RequireAdmin returns an error unless the editor's key may sign a new member list.
-func (t *Editor) RequireAdmin() error {
+func (t *Editor) RequireAdmin() error { return t.requireAdminTo("change the member list") }
+
+func (t *Editor) requireAdminTo(action string) error {
 	_, key := t.Accepted.View.KeyHolder(t.signerFingerprint)
 	switch {
 	case !t.signingMember.Admin:
-		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can change the member list").
+		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can %s", action).
 			WithSteps(remedy.Inspect("to list the administrators", "team", "status"))
 	case roleOf(t.signingMember, *key) != RoleAdmin:
 		return fault.New(fault.Refused, "not_an_admin",
-			"your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.signerFingerprint).
+			"your key %s cannot %s because it is limited or was added with fleet team add-key", t.signerFingerprint, action).
 			WithSteps(remedy.Fix("using an administrator's key from the member list, run",
 				"team", "add", t.signingMember.Name, "--key", "FILE").WithPlaceholder())
 	}

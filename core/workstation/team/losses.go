@@ -15,6 +15,8 @@ type Losses struct {
 	RestoreCommands []string       `json:"restore,omitempty"`
 	Keys            []LostKey      `json:"keys,omitempty"`
 	Machines        []MachineClaim `json:"machines,omitempty"`
+	// Plugins has the KIND-NAME of each plugin that a stolen key pinned or unpinned after the theft.
+	Plugins []string `json:"plugins,omitempty"`
 }
 
 // LostKey is another member's key that leaves the team because a stolen key added it.
@@ -48,6 +50,7 @@ func (l *Losses) Add(more Losses) {
 			l.Machines[i].HasReplacedKey = true
 		}
 	}
+	l.Plugins = slices.Compact(slices.Sorted(slices.Values(slices.Concat(l.Plugins, more.Plugins))))
 	for _, line := range more.RestoreCommands {
 		if !slices.Contains(l.RestoreCommands, line) {
 			l.RestoreCommands = append(l.RestoreCommands, line)
@@ -71,6 +74,8 @@ func (l Losses) FollowUps(v *teamdir.View, member string) (tasks FollowUps) {
 		tasks.Add(FollowUpf(Broken, "%s's key removed or restricted these members. To undo that, only if the thief did it, run:", member).
 			WithDetails(l.RestoreCommands...))
 	}
+
+	tasks.Add(revertedPluginFollowUps(v, l.Plugins)...)
 	return tasks
 }
 

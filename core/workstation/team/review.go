@@ -98,7 +98,7 @@ func (r *Removal) reviewOf(editor *Editor, plan *teamdir.DistrustPlan) *Review {
 		labels = teamdir.FoldMachineLines(labels)
 	}
 
-	review := &Review{Losses: Losses{RestoreCommands: restoreCommands(plan.WithheldKeys)}}
+	review := &Review{Losses: Losses{RestoreCommands: restoreCommands(plan.WithheldKeys), Plugins: plan.RevertedPlugins}}
 	var quarantined []string
 	for _, m := range plan.QuarantinedMachines {
 		claim := claimOf(m)

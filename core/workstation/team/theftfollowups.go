@@ -34,6 +34,9 @@ func (t *Theft) FollowUps(v *teamdir.View) (tasks FollowUps) {
 	if t.HasNoHistory {
 		tasks.Add(FollowUpf(AccessRemains, "fleet cannot tell what the thief changed in the team, so review every member").WithCommand("fleet team status"))
 	}
+	if t.HasNoHistory && t.WasAdmin && len(v.PluginPins()) > 0 {
+		tasks.Add(FollowUpf(AccessRemains, "The pins of plugins stay too, so compare their digests with the vendors' files").WithCommand("fleet plugin ls --json"))
+	}
 
 	others := slices.DeleteFunc(slices.Clone(t.OthersAdded), func(name string) bool { return v.MemberList.Member(name) == nil })
 	if len(others) > 0 {
