@@ -44,7 +44,7 @@ waits up to 30 minutes for other orders and workspace scripts.`,
 			command.Bool(&opts.skipSessionWait, "now", "do not wait for sessions; they keep running"),
 			command.Bool(&opts.noDowngrade, "no-downgrade", "reject a version that is older than the running one"),
 			command.Strings(&opts.allowedPluginLosses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
-			command.Strings(&opts.allowedPluginLosses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`"),
+			command.Strings(&opts.allowedPluginLosses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`; with @VERSION, only in place of that version"),
 			command.Bool(&opts.overwriteServiceFiles, "overwrite-service-files", "replace edited service files, and keep a backup"),
 			command.Duration(&opts.requiredUptime, "stay-up", 0, "roll back unless the new version keeps running for `D`")),
 		Run: withExistingInstallation(opts.run)}

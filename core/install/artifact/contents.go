@@ -164,12 +164,27 @@ func IsNewerPluginVersion(a, b string) bool {
 
 // AllowedPluginLosses has the names of the plugins that a person allows an update to remove or to downgrade.
 type AllowedPluginLosses struct {
-	Remove, Downgrade []string
+	Remove []string
+	// Downgrade can also hold the results of DowngradeFrom.
+	Downgrade []string
+}
+
+// DowngradeFrom returns the element of AllowedPluginLosses.Downgrade that applies only to a machine with this version of a plugin.
+func DowngradeFrom(name, version string) string { return name + "@" + version }
+
+func (l AllowedPluginLosses) allowsDowngrade(installed wire.MachinePlugin) bool {
+	return slices.Contains(l.Downgrade, installed.Name) || slices.Contains(l.Downgrade, DowngradeFrom(installed.Name, installed.Version))
 }
 
 // CheckNames rejects a malformed name.
 func (l AllowedPluginLosses) CheckNames() error {
-	for _, name := range slices.Concat(l.Remove, l.Downgrade) {
+	names := slices.Clone(l.Remove)
+	for _, allowed := range l.Downgrade {
+		name, _, _ := strings.Cut(allowed, "@")
+		names = append(names, name)
+	}
+
+	for _, name := range names {
 		if !wire.IsMachinePluginName(name) {
 			return fault.Usagef("%q is not a valid name for a machine plugin", name).WithHint("use probe-NAME or service-NAME, as shown by fleet show")
 		}
@@ -206,7 +221,7 @@ func (c Contents) CheckPluginsKept(next Contents, manager string, allowed Allowe
 		case to.Name == "" && !slices.Contains(allowed.Remove, p.Name):
 			losses = append(losses, fmt.Sprintf("this would remove plugin %s from the machine", p))
 			needed.Remove = append(needed.Remove, p.Name)
-		case to.Name != "" && IsNewerPluginVersion(p.Version, to.Version) && !slices.Contains(allowed.Downgrade, p.Name):
+		case to.Name != "" && IsNewerPluginVersion(p.Version, to.Version) && !allowed.allowsDowngrade(p):
 			losses = append(losses, fmt.Sprintf("plugin %s would be downgraded to version %s", p, to.Version))
 			needed.Downgrade = append(needed.Downgrade, p.Name)
 		}

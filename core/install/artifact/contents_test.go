@@ -19,6 +19,7 @@ func TestCheckPluginsKept(t *testing.T) { // R4
 
 	remove := AllowedPluginLosses{Remove: []string{"service-a"}}
 	downgrade := AllowedPluginLosses{Downgrade: []string{"service-a"}}
+	fromTwo := AllowedPluginLosses{Downgrade: []string{DowngradeFrom("service-a", "2.0.0")}}
 	for _, c := range []struct {
 		from, to, manager string
 		allowed           AllowedPluginLosses
@@ -31,6 +32,8 @@ func TestCheckPluginsKept(t *testing.T) { // R4
 		{from: "2027-02-01", to: "2026-12-31", refused: true},
 		{from: "2.0.0", to: "1.0.0", allowed: remove, refused: true},
 		{from: "2.0.0", to: "1.0.0", allowed: downgrade},
+		{from: "2.0.0", to: "1.0.0", allowed: fromTwo},
+		{from: "3.0.0", to: "1.0.0", allowed: fromTwo, refused: true},
 		{from: "1.0.0", allowed: downgrade, refused: true},
 		{from: "1.0.0", allowed: AllowedPluginLosses{Remove: []string{"probe-a"}}, refused: true},
 		{from: "1.0.0", allowed: remove},
