@@ -34,10 +34,12 @@ type Shelf interface {
 	ObjectURL(reservation Reservation, name string) (string, error)
 }
 
-// These begin the names of the records of batches, and of the objects of releases. The name of a release follows.
+// These begin the names of the records of batches, of the objects of releases, and of the builds of pinned plugins. The name of
+// a release or plugin follows.
 const (
 	ShelfRecordsPrefix  = "batches/"
 	ShelfReleasesPrefix = "releases/"
+	ShelfPluginsPrefix  = "plugins/"
 )
 
 // ShelfItem describes an object on a shelf.

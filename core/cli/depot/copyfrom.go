@@ -26,7 +26,7 @@ func copyFromCommand() *command.Command {
 skipped, or if a job published to the previous depot afterward. Name the previous depot as you
 would for fleet depot use. You need a key with full access.
 
-fleet copies the releases and batch records that the current depot is missing. It never
+fleet copies the releases, plugins and batch records that the current depot is missing. It never
 overwrites or deletes anything, so you can interrupt and repeat the command. A release that you
 removed after the move can reappear; remove it again with fleet release rm.`,
 		MinArgs:    1,

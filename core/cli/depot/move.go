@@ -120,6 +120,10 @@ func (m *depotMove) warnOfUncopied(cause error) {
 		c.Notef("fleet: releases that the new depot may be missing: %s", strings.Join(releases, ", "))
 	}
 
+	if len(m.plane.Team().PluginPins()) > 0 {
+		c.Notef("fleet: the new depot may be missing the team's plugins; if the previous one is gone, repeat fleet plugin install --team")
+	}
+
 	c.Notef("hint: to finish the copy later, run: %s", m.copyFromCommandLine())
 }
 

@@ -23,8 +23,8 @@ import (
 // maxConcurrentCopies limits the objects that a DepotCopier holds in memory.
 const maxConcurrentCopies = 8
 
-// DepotCopier copies a team's releases and batch records to another depot. It only adds objects, so it is safe to interrupt
-// and repeat. It stores a version after its files, so an unfinished copy shows as a gap. Readers verify the objects, as
+// DepotCopier copies a team's releases, plugins and batch records to another depot. It only adds objects, so it is safe to
+// interrupt and repeat. It stores a version after its files, so an unfinished copy shows as a gap. Readers verify the objects, as
 // they do in any depot.
 type DepotCopier struct {
 	From, To depot.Shelf
@@ -113,6 +113,8 @@ func (c *copyRun) planMissing(items, present []depot.ShelfItem) (releases map[st
 		case strings.HasPrefix(item.Name, depot.ShelfRecordsPrefix): // a batch's oldest record counts, so keep their sequence
 			records = records.add(earlier[depot.ShelfDir(item.Name)], item)
 			earlier[depot.ShelfDir(item.Name)]++
+		case strings.HasPrefix(item.Name, depot.ShelfPluginsPrefix):
+			records = records.add(0, item)
 		case !inRelease:
 			continue
 		case o.Kind == history.KindVersion:
