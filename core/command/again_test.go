@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -71,5 +72,29 @@ func TestOnlyPossiblePasswordsAreWithheld(t *testing.T) {
 				t.Errorf("isSafeToPrint = %t, want %t", got, row.want)
 			}
 		})
+	}
+}
+
+func TestFlagShadowsGlobalFlag(t *testing.T) {
+	for line, want := range map[string]string{
+		"pin a":                   "false, , t pin a",
+		"pin --team a":            "true, , t pin a --team",
+		"--team dir pin a":        "false, dir, the same command",
+		"--team dir pin a --team": "true, dir, the same command",
+	} {
+		var got, dir string
+		var forTeam bool
+		run := func(_ context.Context, c *Call) error {
+			got = fmt.Sprint(forTeam, ", ", dir, ", ", c.RerunCommand())
+			return nil
+		}
+
+		app := &App{Name: "t", GlobalFlags: Flags{String(&dir, "team", "", "")}, Commands: []*Command{
+			{Name: "pin", MaxArgs: 1, Run: run, Flags: Flags{ShadowingBool(&forTeam, "team", "")}},
+		}}
+		app.Main(strings.Split("t "+line, " "), IO{Stdout: io.Discard, Stderr: io.Discard})
+		if got != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
 	}
 }

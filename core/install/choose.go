@@ -12,14 +12,19 @@ import (
 )
 
 // ReasonToKeepAgent says why an install leaves a machine's agent as it is. It returns "" if the install replaces the agent.
-func ReasonToKeepAgent(has, offered artifact.Contents) string {
+func ReasonToKeepAgent(has artifact.Contents, offered addplugins.Recipe) string {
 	if artifact.IsNewerVersion(has.AgentVersion, offered.AgentVersion) {
 		return fmt.Sprintf("keeping agent %s because this workstation only has the older %s", has, offered.AgentVersion)
 	}
-	if err := has.CheckPluginsKept(offered, "", artifact.AllowedPluginLosses{}); err != nil {
+	if err := checkInstallKeepsPlugins(has, offered); err != nil {
 		return fmt.Sprintf("keeping agent %s because otherwise %s", has.AgentVersion, fault.Of(err).Msg)
 	}
 	return ""
+}
+
+// checkInstallKeepsPlugins allows only the downgrades that the team's pins permit, because an install has no flags for losses.
+func checkInstallKeepsPlugins(has artifact.Contents, offered addplugins.Recipe) error {
+	return has.CheckPluginsKept(offered.Contents, "", offered.AllowedLosses(has, artifact.AllowedPluginLosses{}))
 }
 
 // chooseArtifact picks the artifact for a host that has the version `current`. It fails if the artifact neither fits on the
@@ -53,12 +58,12 @@ func (op *installer) pickInstalledOrOffered(ctx context.Context, current steps.S
 		return nil, "", err
 	}
 
-	if why := ReasonToKeepAgent(current.Contents, recipe.Contents); why != "" {
+	if why := ReasonToKeepAgent(current.Contents, recipe); why != "" {
 		kept, err := inst.IntactArtifact(ctx, current)
 		if kept != nil || err != nil {
 			return kept, why, err
 		}
-		if err := current.CheckPluginsKept(recipe.Contents, "", artifact.AllowedPluginLosses{}); err != nil {
+		if err := checkInstallKeepsPlugins(current.Contents, recipe); err != nil {
 			return nil, "", fault.New(fault.Refused, artifact.CodePluginKept, "cannot replace the damaged agent: %s", fault.Of(err).Msg).
 				WithHint("first install the machine's plugins on this workstation (fleet help plugin install)")
 		}

@@ -69,7 +69,8 @@ func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Inst
 		return doc, cmp.Or(err, error(kept))
 	}
 
-	if err := current.CheckPluginsKept(recipe.Contents, m.inst.ManagerName(), e.AllowedPluginLosses); err != nil {
+	allowed := recipe.AllowedLosses(current.Contents, e.AllowedPluginLosses)
+	if err := current.CheckPluginsKept(recipe.Contents, m.inst.ManagerName(), allowed); err != nil {
 		return doc, err
 	}
 

@@ -25,14 +25,26 @@ import (
 // ownPlatform is the platform of this computer.
 const ownPlatform = runtime.GOOS + "/" + runtime.GOARCH
 
-func platformBuildPath(plugin, platform string) string {
+// buildPath returns the file of a plugin's build for a platform.
+func buildPath(plugin, platform string) string {
+	if platform == ownPlatform {
+		return plugin
+	}
 	return plugin + "." + strings.ReplaceAll(platform, "/", "-")
+}
+
+func buildSHA256(e lock.Entry, platform string) string {
+	if platform == ownPlatform {
+		return e.SHA256
+	}
+	return e.OtherBuildsSHA256[platform]
 }
 
 // PlatformBuild is a vendor's probe or service manager for one platform.
 type PlatformBuild struct {
-	Path      string
+	Path      string     // empty for a pinned build that this workstation is missing
 	LockEntry lock.Entry // for the lock file of an artifact
+	Pin       *Pin       // nil unless the team has pinned the build
 }
 
 // AsMachinePlugin describes the build as a machine reports it.
@@ -41,7 +53,7 @@ func (b PlatformBuild) AsMachinePlugin() wire.MachinePlugin {
 	return wire.MachinePlugin{Name: string(d.Kind) + "-" + d.Name, Version: d.Version, SHA256: b.LockEntry.SHA256}
 }
 
-// VendorBuildsFor returns the installed plugins of vendors for machines of a platform. leftOut has one sentence for each plugin
+// VendorBuildsFor returns the team's and the user's plugins for machines of a platform. leftOut has one sentence for each plugin
 // or newer version that is meant for these machines and does not go there.
 func (c *Catalog) VendorBuildsFor(goos, goarch string) (builds []PlatformBuild, leftOut []string, err error) {
 	found, _, err := c.Discover()
@@ -50,9 +62,19 @@ func (c *Catalog) VendorBuildsFor(goos, goarch string) (builds []PlatformBuild, 
 	}
 
 	platform := goos + "/" + goarch
+	isPinned := map[string]bool{}
+	for _, pin := range c.pinsBeside(found) {
+		isPinned[pin.Description.FileName()] = true
+		if pin.GoesTo(goos, goarch) {
+			builds = append(builds, c.pinnedBuild(pin, found, platform))
+		} else if !pin.isTransport() && pin.Description.ActsOn(goos, goarch) {
+			leftOut = append(leftOut, fmt.Sprintf("machines with %s will not get %s, because the team has pinned no build for them", platform, pin))
+		}
+	}
+
 	for _, f := range found {
 		e := f.LockEntry
-		isActiveFile := e.FileName != "" && f.State != StateShadowed
+		isActiveFile := e.FileName != "" && f.State != StateShadowed && !isPinned[e.FileName]
 		if f.IsBundled || f.Kind == sdk.KindTransport || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
 			continue
 		}
@@ -62,11 +84,8 @@ func (c *Catalog) VendorBuildsFor(goos, goarch string) (builds []PlatformBuild, 
 				f.Path, e.Description.Version, newer.LockEntry.Description.Version, filepath.Dir(newer.Path), f.Kind, f.Name))
 		}
 
-		b := PlatformBuild{Path: f.Path, LockEntry: lock.Entry{FileName: e.FileName, SHA256: e.SHA256, Description: e.Description}}
-		if platform != ownPlatform {
-			b.Path = platformBuildPath(f.Path, platform)
-			b.LockEntry.SHA256 = e.OtherBuildsSHA256[platform]
-		}
+		b := PlatformBuild{Path: buildPath(f.Path, platform)}
+		b.LockEntry = lock.Entry{FileName: e.FileName, SHA256: buildSHA256(e, platform), Description: e.Description}
 
 		switch {
 		case f.State == StateRefused:
@@ -94,13 +113,17 @@ func newerShadowed(found []Candidate, f Candidate) *Candidate {
 
 // ReadVerifiedBuild returns the program, if it has the hash that was recorded when it was installed.
 func (c *Catalog) ReadVerifiedBuild(b PlatformBuild) ([]byte, error) {
-	const hint = "install the plugin again with fleet plugin install"
+	hint := "install the plugin again with fleet plugin install"
+	if b.Pin != nil {
+		hint = "to fetch the plugin again, run: fleet plugin sync"
+	}
+
 	program, err := readPluginFile(b.Path)
 	if err != nil {
-		return nil, c.pluginError(CodeAltered, b.Path, b.LockEntry.Description.Version, "cannot be read: %s", errorTextWithoutPath(err)).WithHint(hint)
+		return nil, c.pluginError(CodeAltered, b.Path, b.LockEntry.Description.Version, "cannot be read: %s", errorTextWithoutPath(err)).WithHint("%s", hint)
 	}
 	if sha256Hex(program) != b.LockEntry.SHA256 {
-		return nil, c.pluginError(CodeAltered, b.Path, b.LockEntry.Description.Version, "has changed since it was installed").WithHint(hint)
+		return nil, c.pluginError(CodeAltered, b.Path, b.LockEntry.Description.Version, "has changed since it was installed").WithHint("%s", hint)
 	}
 	return program, nil
 }
@@ -109,7 +132,10 @@ func sha256Hex(program []byte) string { return fmt.Sprintf("%x", sha256.Sum256(p
 
 // buildPlatforms lists the platforms of an entry's builds.
 func buildPlatforms(e lock.Entry) []string {
-	all := []string{ownPlatform}
+	var all []string
+	if e.SHA256 != "" { // a pin needs no build for this computer
+		all = append(all, ownPlatform)
+	}
 	for platform := range e.OtherBuildsSHA256 {
 		all = append(all, platform)
 	}
@@ -122,6 +148,11 @@ var (
 	elfPlatforms   = map[uint16]string{62: "linux/amd64", 183: "linux/arm64", 40: "linux/arm"}
 	machOPlatforms = map[uint32]string{0x1000007: "darwin/amd64", 0x100000c: "darwin/arm64"}
 )
+
+// supportedPlatforms returns the platforms that machines can have.
+func supportedPlatforms() []string {
+	return slices.AppendSeq(slices.Collect(maps.Values(elfPlatforms)), maps.Values(machOPlatforms))
+}
 
 // platformOf reads the header of a program. It returns "" for a platform that fleet does not support, and for other files.
 func platformOf(program []byte) string {
@@ -137,50 +168,48 @@ func platformOf(program []byte) string {
 
 // buildFile is a file that a person installs.
 type buildFile struct {
-	path    string
-	program []byte
+	path          string // for messages
+	program       []byte
+	isNamedByUser bool // it does not come from a directory or an archive
 }
 
-// readBuilds reads the builds of one plugin. A single file is the build for this computer, whatever its format is.
-func readBuilds(paths []string) (own buildFile, others map[string]buildFile, err error) {
-	others = map[string]buildFile{}
-	for _, path := range paths {
-		program, err := readPluginFile(path)
-		if err != nil {
-			return own, nil, fmt.Errorf("cannot read %s: %w", path, err)
-		}
-
-		platform := platformOf(program)
-		if len(paths) == 1 {
+// byPlatform sorts the builds by their headers. A single file is the build for this computer, whatever its format is.
+func (b Builds) byPlatform() (map[string]buildFile, error) {
+	files := map[string]buildFile{}
+	for _, f := range b.files {
+		platform := platformOf(f.program)
+		if len(b.files) == 1 {
 			platform = ownPlatform
 		}
 		if platform == "" {
-			return own, nil, fault.Usagef("%s is not a program for a platform that fleet supports", path)
+			return nil, fault.Usagef("%s is not a program for a platform that fleet supports", f.path)
 		}
 
-		if first, twice := others[platform]; twice {
-			return own, nil, fault.Usagef("builds %s and %s both target platform %s", first.path, path, platform)
+		if first, twice := files[platform]; twice {
+			return nil, fault.Usagef("builds %s and %s both target platform %s", first.path, f.path, platform)
 		}
-		others[platform] = buildFile{path, program}
+		files[platform] = f
 	}
 
-	own, found := others[ownPlatform]
-	if !found {
-		return own, nil, fault.Usagef("neither %s nor any of the other builds runs on this workstation", paths[0]).
+	if _, found := files[ownPlatform]; !found {
+		return nil, fault.Usagef("neither %s nor any of the other builds runs on this workstation", b.files[0].path).
 			WithHint("add the build for %s; fleet runs it to read the plugin's description", ownPlatform)
 	}
-
-	delete(others, ownPlatform)
-	return own, others, nil
+	return files, nil
 }
 
-// replaceForeignBuilds stores the builds for other platforms beside a plugin, and removes all former builds.
-func replaceForeignBuilds(plugin string, builds map[string]buildFile) (err error) {
-	for _, platform := range slices.AppendSeq(slices.Collect(maps.Values(elfPlatforms)), maps.Values(machOPlatforms)) {
-		if b, given := builds[platform]; given {
-			err = durable.WriteFile(platformBuildPath(plugin, platform), b.program, 0o644)
-		} else {
-			err = durable.Remove(platformBuildPath(plugin, platform))
+// replaceBuilds stores a plugin's programs, by platform, and removes all former builds. Only this computer's is executable.
+func replaceBuilds(plugin string, programs map[string][]byte) (err error) {
+	foreign := slices.DeleteFunc(supportedPlatforms(), func(platform string) bool { return platform == ownPlatform })
+	for _, platform := range append(foreign, ownPlatform) {
+		path := buildPath(plugin, platform)
+		switch program, given := programs[platform]; {
+		case !given:
+			err = durable.Remove(path)
+		case platform == ownPlatform:
+			err = durable.WriteFile(path, program, 0o755)
+		default:
+			err = durable.WriteFile(path, program, 0o644)
 		}
 		if err != nil {
 			return err

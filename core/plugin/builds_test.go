@@ -2,6 +2,7 @@ package plugin_test
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -21,16 +22,26 @@ func writeBuild(t testing.TB, content string) string {
 	return path
 }
 
+// install installs the one plugin in the files.
+func install(ctx context.Context, c *plugin.Catalog, paths ...string) (plugin.PluginDoc, error) {
+	plugins, _, err := plugin.ReadSources(paths)
+	if err != nil {
+		return plugin.PluginDoc{}, err
+	}
+	doc, _, err := c.Install(ctx, plugins[0])
+	return doc, err
+}
+
 func TestBuildsForOtherPlatforms(t *testing.T) { // R3
 	c, _ := home(t)
 	own := filepath.Join(built(t), "fleet-probe-acme")
 	arm := writeBuild(t, armHeader)
-	if _, err := c.Install(t.Context(), arm, own); err != nil {
+	if _, err := install(t.Context(), c, arm, own); err != nil {
 		t.Fatal(err)
 	}
 
 	for _, bad := range []string{own, writeBuild(t, "not a program")} {
-		if _, err := c.Install(t.Context(), own, bad); err == nil || fault.Of(err).ExitStatus != fault.Usage {
+		if _, err := install(t.Context(), c, own, bad); err == nil || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%s: Install: got %v, want an error with exit fault.Usage", bad, err)
 		}
 	}
@@ -53,11 +64,11 @@ func TestBuildsForOtherPlatforms(t *testing.T) { // R3
 		t.Errorf("a platform that is not a target: %v, %v", builds, leftOut)
 	}
 
-	c.Install(t.Context(), own)
+	install(t.Context(), c, own)
 	if builds, leftOut, _ := c.VendorBuildsFor("linux", "arm"); len(builds) > 0 || len(leftOut) != 1 {
 		t.Errorf("the build of a former version: %v, %v", builds, leftOut)
 	}
-	c.Install(t.Context(), own, arm)
+	install(t.Context(), c, own, arm)
 	err = c.Uninstall("acme")
 	if left, _ := os.ReadDir(c.InstallDir); err != nil || len(left) > 0 {
 		t.Errorf("after the removal: %v, %v", left, err)
@@ -70,7 +81,7 @@ func FuzzTwoBuildsForOnePlatformAreRefused(f *testing.F) {
 	f.Fuzz(func(t *testing.T, header string) {
 		c, _ := home(t)
 		build := writeBuild(t, header)
-		if _, err := c.Install(t.Context(), build, build); err == nil || fault.Of(err).ExitStatus != fault.Usage {
+		if _, err := install(t.Context(), c, build, build); err == nil || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -86,7 +97,7 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 		packager, _ := home(t) // only root can install through the system's catalog
 		packager.InstallDir = system.InstallDir
 		for _, into := range []*plugin.Catalog{catalog, packager} {
-			if _, err := into.Install(t.Context(), filepath.Join(built(t), "fleet-probe-acme")); err != nil {
+			if _, err := install(t.Context(), into, filepath.Join(built(t), "fleet-probe-acme")); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
@@ -46,6 +47,8 @@ type Catalog struct {
 	Timeouts     Timeouts
 
 	isSystemWide bool // true if InstallDir and VendorLockFile are shared by all users
+
+	team atomic.Pointer[Team] // see UseTeam
 
 	sealedCopies sealedCopyCache
 	cacheMu      sync.Mutex // held while a copy in VerifiedCopyDir is checked or written
@@ -203,6 +206,7 @@ func (c *Catalog) Discover() ([]Candidate, []SearchedPath, error) {
 		}
 	}
 
+	found, tried = c.withSyncedPlugins(found, tried)
 	return found, tried, err
 }
 
@@ -392,6 +396,12 @@ func (c *Catalog) FindRunnable(kind sdk.Kind, name string) (Candidate, error) {
 		}
 		return Candidate{}, c.pluginError(refused.refusalCode, refused.Path, refused.LockEntry.Description.Version,
 			"is not allowed to run: %s", why).WithHint("%s", hint)
+	}
+
+	for _, pin := range c.pinsBeside(found) {
+		if pin.Description.FileName() == file && pin.SHA256ByPlatform[ownPlatform] != "" {
+			return Candidate{}, fault.New(fault.Failure, CodeMissing, notSyncedFormat, pin).WithHint(syncHint)
+		}
 	}
 
 	var dirs []string

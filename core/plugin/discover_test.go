@@ -203,7 +203,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	c, d := home(t)
 	withOwn(t, d)
 	src := filepath.Join(built(t), "fleet-probe-acme")
-	p, err := c.Install(timeoutContext(t, 30*time.Second), src)
+	p, err := install(timeoutContext(t, 30*time.Second), c, src)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +225,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	}
 
 	run.Close()
-	if _, err := c.Install(timeoutContext(t, 30*time.Second), src); err != nil {
+	if _, err := install(timeoutContext(t, 30*time.Second), c, src); err != nil {
 		t.Errorf("installing again: %v", err)
 	}
 
@@ -249,7 +249,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 
 func TestReplacedPluginIsListedAsRefused(t *testing.T) { // R40
 	c, _ := home(t)
-	p, err := c.Install(timeoutContext(t, 30*time.Second), filepath.Join(built(t), "fleet-probe-acme"))
+	p, err := install(timeoutContext(t, 30*time.Second), c, filepath.Join(built(t), "fleet-probe-acme"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -295,7 +295,7 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 		if code == plugin.CodeSlow {
 			c.Timeouts.Describe = time.Second
 		}
-		_, err := c.Install(timeoutContext(t, time.Minute), path)
+		_, err := install(timeoutContext(t, time.Minute), c, path)
 		var e *fault.Error
 		if !errors.As(err, &e) || e.Code != code {
 			t.Errorf("%s: want %s, got %v", path, code, err)

@@ -27,7 +27,7 @@
 // members can become root.
 //
 // First-party plugins are in the file plugins.lock next to the executable, which the build writes. Others are in the
-// user's lock file, or in root's vendors.lock.
+// user's lock file, or in root's vendors.lock. A team's pin acts as a lock file once the user has agreed to it (see pin.go).
 //
 // The package must know nothing about SSH, the plane or what a plugin is used for.
 package plugin

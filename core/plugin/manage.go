@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,6 +31,16 @@ type ListDoc struct {
 	Schema        string      `json:"schema"`
 	Plugins       []PluginDoc `json:"plugins"`
 	SearchedPaths []PathDoc   `json:"paths"` // every path that was searched, in order
+	Pins          []PinDoc    `json:"pins,omitempty"`
+}
+
+// PinDoc describes a plugin that the team has pinned.
+type PinDoc struct {
+	Name             string            `json:"name"` // KIND-NAME
+	Version          string            `json:"version"`
+	SHA256ByPlatform map[string]string `json:"builds"` // by GOOS/GOARCH
+	Signer           string            `json:"signer"` // the name of the administrator
+	IsSynced         bool              `json:"synced"` // this workstation has the builds
 }
 
 // PluginDoc describes a file with a plugin's name (fleet-KIND-NAME). State says whether fleet
@@ -128,7 +139,7 @@ func (c *Catalog) LookupByAnyName(what string) (Candidate, error) {
 
 	var hits []Candidate
 	for _, f := range found {
-		if f.State != StateShadowed && matchesName(filepath.Base(f.Path), what) {
+		if f.State != StateShadowed && MatchesName(filepath.Base(f.Path), what) {
 			if i := slices.IndexFunc(hits, func(h Candidate) bool { return h.Kind == f.Kind && h.Name == f.Name }); i < 0 {
 				hits = append(hits, f)
 			} else if f.State == StateTaken {
@@ -148,8 +159,8 @@ func (c *Catalog) LookupByAnyName(what string) (Candidate, error) {
 	return Candidate{}, ambiguousError(what, len(hits), filepath.Base(hits[0].Path))
 }
 
-// matchesName reports whether `word` names the plugin file, as fleet-KIND-NAME, KIND-NAME or NAME.
-func matchesName(file, word string) bool {
+// MatchesName reports whether `word` names the plugin file, as fleet-KIND-NAME, KIND-NAME or NAME.
+func MatchesName(file, word string) bool {
 	_, name, ok := sdk.ParseFileName(file)
 	return ok && (word == file || "fleet-"+word == file || word == name)
 }
@@ -165,11 +176,11 @@ func (c *Catalog) DescribeAndHash(ctx context.Context, path string) (sdk.Descrip
 }
 
 // describeAndHash does the same as DescribeAndHash, but its errors name the file `shown` instead of `path`.
-// Install calls it with the path of a temporary copy, which would mean nothing to the person.
+// Inspect calls it with the path of a temporary copy, which would mean nothing to the person.
 func (c *Catalog) describeAndHash(ctx context.Context, path, shown string) (sdk.Description, string, error) {
 	file := filepath.Base(path)
 	if _, _, ok := sdk.ParseFileName(file); !ok {
-		return sdk.Description{}, "", fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
+		return sdk.Description{}, "", errNotPluginName(file)
 	}
 
 	if err := checkSafeToRun(path); err != nil {
@@ -272,82 +283,110 @@ func (p *childProcess) waitExitOrCancel(ctx context.Context) {
 	}
 }
 
-// Install copies a vendor's plugin to the person's plugin directory and adds the copy to the lock file. It
-// refuses a plugin that has the same name as one of fleet's own. Further paths are the same plugin for other platforms,
-// in any order. They replace all builds that were installed before.
-func (c *Catalog) Install(ctx context.Context, path string, more ...string) (PluginDoc, error) {
-	if c.InstallDir == "" || c.VendorLockFile == "" {
-		return PluginDoc{}, errors.New("cannot install a plugin: HOME is not set")
-	}
-
-	file := filepath.Base(path)
-	if _, _, ok := sdk.ParseFileName(file); !ok {
-		return PluginDoc{}, fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
-	}
-
+// Inspect runs this computer's build to read its description, and returns the pin that identifies the builds. It refuses a plugin
+// that this version of fleet cannot run, or that has the same name as one of fleet's own.
+func (c *Catalog) Inspect(ctx context.Context, b Builds) (Pin, error) {
 	found, _, err := c.Discover()
 	if err != nil {
-		return PluginDoc{}, err
+		return Pin{}, err
 	}
-	if slices.ContainsFunc(found, func(f Candidate) bool { return f.IsBundled && filepath.Base(f.Path) == file }) {
-		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has a built-in plugin with this name", file)
-	}
-
-	if err := c.makeInstallDir(c.InstallDir); err != nil {
-		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
-	}
-	if err := os.MkdirAll(filepath.Dir(c.VendorLockFile), 0o700); err != nil {
-		return PluginDoc{}, fmt.Errorf("cannot create the state directory: %w", err)
+	if hasBundled(found, b.FileName) {
+		return Pin{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has a built-in plugin with this name", b.FileName)
 	}
 
-	// Everything below uses the copy, because the original can change at any time.
-	own, others, err := readBuilds(append([]string{path}, more...))
+	files, err := b.byPlatform()
 	if err != nil {
-		return PluginDoc{}, err
+		return Pin{}, err
 	}
 
-	path = own.path
+	if err := c.makeInstallDirs(); err != nil {
+		return Pin{}, err
+	}
 	staged, err := os.MkdirTemp(c.InstallDir, ".new-")
 	if err != nil {
-		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
+		return Pin{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
 	defer rmtree.Remove(staged)
 
-	tmp := filepath.Join(staged, file)
-	if err := durable.WriteFile(tmp, own.program, 0o755); err != nil {
-		return PluginDoc{}, fmt.Errorf("cannot copy the plugin: %w", err)
+	own := files[ownPlatform]
+	tmp := filepath.Join(staged, b.FileName)
+	if err := os.WriteFile(tmp, own.program, 0o700); err != nil {
+		return Pin{}, fmt.Errorf("cannot copy the plugin: %w", err)
 	}
 
-	d, sum, err := c.describeAndHash(ctx, tmp, path)
+	d, _, err := c.describeAndHash(ctx, tmp, own.path)
 	if err != nil {
-		return PluginDoc{}, err
+		return Pin{}, err
+	}
+	if code, why, hint := c.protocolMismatch(d); code != "" {
+		return Pin{}, c.pluginError(code, own.path, d.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 
-	if code, why, hint := c.protocolMismatch(d); code != "" {
-		return PluginDoc{}, c.pluginError(code, path, d.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
+	pin := Pin{Description: d, SHA256ByPlatform: map[string]string{}}
+	for platform, f := range files {
+		pin.SHA256ByPlatform[platform] = sha256Hex(f.program)
+	}
+	return pin, nil
+}
+
+// Install copies a vendor's plugin to the person's plugin directory and adds it to the lock file. The builds replace all that were
+// installed before. replacesBuild is true if those were different, although they had the same version.
+func (c *Catalog) Install(ctx context.Context, b Builds) (_ PluginDoc, replacesBuild bool, _ error) {
+	pin, err := c.Inspect(ctx, b)
+	if err != nil {
+		return PluginDoc{}, false, err
+	}
+
+	programs, err := pin.Match(b)
+	if err != nil {
+		return PluginDoc{}, false, err
+	}
+
+	entry := pin.lockEntry()
+	maps.DeleteFunc(entry.OtherBuildsSHA256, func(platform, _ string) bool { return programs[platform] == nil })
+	locked, _ := c.readVendorLock() // Inspect has read it
+	was, _ := locked.Get(b.FileName)
+	replacesBuild = was.Description.Version == entry.Description.Version && was.SHA256 != entry.SHA256
+
+	path, err := c.storePrivate(entry, programs)
+	if err != nil {
+		return PluginDoc{}, false, err
+	}
+
+	installed := Candidate{Kind: pin.Description.Kind, Name: pin.Description.Name, Path: path, State: StateTaken, LockEntry: entry}
+	return installed.doc(), replacesBuild, nil
+}
+
+// storePrivate stores programs, by platform, in the person's plugin directory.
+func (c *Catalog) storePrivate(entry lock.Entry, programs map[string][]byte) (path string, _ error) {
+	if err := c.makeInstallDirs(); err != nil {
+		return "", err
 	}
 
 	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
 	// longer matches its entry, so fleet refuses to run the plugin until it is installed again.
-	entry := lock.Entry{FileName: file, SHA256: sum, Description: d, OtherBuildsSHA256: map[string]string{}}
-	for platform, b := range others {
-		entry.OtherBuildsSHA256[platform] = sha256Hex(b.program)
-	}
-
 	if err := c.updateLockFile(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
-		return PluginDoc{}, err
+		return "", err
 	}
 
-	dst := filepath.Join(c.InstallDir, file)
-	if err := replaceForeignBuilds(dst, others); err != nil {
-		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
+	path = filepath.Join(c.InstallDir, entry.FileName)
+	if err := replaceBuilds(path, programs); err != nil {
+		return "", fmt.Errorf("cannot install the plugin: %w", err)
 	}
+	return path, nil
+}
 
-	if err := durable.Rename(tmp, dst); err != nil {
-		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
+func (c *Catalog) makeInstallDirs() error {
+	if c.InstallDir == "" || c.VendorLockFile == "" {
+		return errors.New("cannot install a plugin: HOME is not set")
 	}
-
-	return Candidate{Kind: d.Kind, Name: d.Name, Path: dst, State: StateTaken, LockEntry: entry}.doc(), nil
+	if err := c.makeInstallDir(c.InstallDir); err != nil {
+		return fmt.Errorf("cannot create the plugin directory: %w", err)
+	}
+	if err := os.MkdirAll(filepath.Dir(c.VendorLockFile), 0o700); err != nil {
+		return fmt.Errorf("cannot create the state directory: %w", err)
+	}
+	return nil
 }
 
 func readPluginFile(path string) ([]byte, error) {
@@ -389,7 +428,7 @@ func (c *Catalog) Uninstall(what string) error {
 		}
 	}
 
-	files = slices.DeleteFunc(files, func(file string) bool { return !matchesName(file, what) })
+	files = slices.DeleteFunc(files, func(file string) bool { return !MatchesName(file, what) })
 	if len(files) > 1 {
 		return ambiguousError(what, len(files), files[0])
 	}
@@ -404,7 +443,7 @@ func (c *Catalog) Uninstall(what string) error {
 
 	file := files[0]
 	path := filepath.Join(c.InstallDir, file)
-	if err := errors.Join(durable.Remove(path), replaceForeignBuilds(path, nil)); err != nil {
+	if err := replaceBuilds(path, nil); err != nil {
 		return fmt.Errorf("cannot remove the plugin: %w", err)
 	}
 

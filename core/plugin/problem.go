@@ -18,6 +18,8 @@ const (
 	CodeCrashed    = "plugin_crashed"
 	CodeGarbled    = "plugin_garbled" // the plugin's output does not follow the protocol
 	CodeNotStarted = "plugin_not_started"
+	CodeNotSynced  = "plugin_not_synced" // the team has pinned builds that the user has not fetched
+	CodePinned     = "plugin_pinned"     // the request contradicts the team's pin
 )
 
 // pluginError returns the error for a failed plugin. The text starts with the plugin's file, its

@@ -76,7 +76,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, step versionC
 	if p.opts.minUptime > 0 {
 		args = append(args, "--stay-up", p.opts.minUptime.String())
 	}
-	args = append(args, p.opts.allowedPluginLosses.UpdateFlags()...)
+	args = append(args, step.to.AllowedLosses(step.from, p.opts.allowedPluginLosses).UpdateFlags()...)
 	args = append(args, filepath.Base(manifest))
 
 	script := agentmaint.UpdateScript

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
@@ -38,6 +39,7 @@ type updatePlan struct {
 	opts      *updateOptions
 	env       *installenv.Env
 	installer *agentmaint.Installer
+	isDryRun  bool
 
 	agentByMachineID  map[string]wire.MachineAgent // by machine ID
 	mayDowngrade      bool                         // the user has agreed, or would be asked if this were not a dry run
@@ -48,6 +50,9 @@ type updatePlan struct {
 // Plan loads the available artifacts, and stores what the plane knows about each agent. It does not connect to any
 // machine.
 func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAgent) (err error) {
+	if err := p.useTeamPlugins(ctx, agents); err != nil {
+		return err
+	}
 	if p.composer, err = p.env.ArtifactComposer(); err != nil {
 		return err
 	}
@@ -60,6 +65,24 @@ func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAge
 	}
 
 	return nil
+}
+
+// useTeamPlugins selects the team's pins, and offers to fetch those that the agents need.
+func (p *updatePlan) useTeamPlugins(ctx context.Context, agents map[string]wire.MachineAgent) error {
+	plane, err := p.env.Call.Factory.Plane()
+	if err != nil {
+		return err
+	}
+	if p.isDryRun {
+		p.env.UseTeamPlugins(plane.Team())
+		return nil
+	}
+
+	var platforms []installenv.Platform
+	for _, agent := range agents {
+		platforms = append(platforms, installenv.Platform{OS: agent.OS, Arch: agent.Arch})
+	}
+	return p.env.OfferPluginSync(ctx, plane, platforms)
 }
 
 // mayHavePlugin reports whether an agent has the plugin, or does not report its plugins.
@@ -88,7 +111,7 @@ func (p *updatePlan) versionChangeFor(agent wire.MachineAgent) (versionChange, e
 	if step := (versionChange{from, to}); p.skips(step) {
 		return step, nil
 	}
-	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, p.opts.allowedPluginLosses); err != nil {
+	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, to.AllowedLosses(from, p.opts.allowedPluginLosses)); err != nil {
 		return versionChange{}, err
 	}
 
@@ -108,6 +131,8 @@ func (p *updatePlan) describeDryRun(m lookup.Machine) string {
 		return "would update"
 	case fault.CodeOf(err) == artifact.CodePluginKept, fault.CodeOf(err) == artifact.CodeRefused:
 		return "would be refused, because " + fault.Of(err).Msg
+	case fault.CodeOf(err) == plugin.CodeNotSynced:
+		return "would need fleet plugin sync, because " + fault.Of(err).Msg
 	case err != nil:
 		return "would update, but " + fault.Of(err).Msg
 	case p.skips(step):

@@ -107,7 +107,7 @@ var exemptCommands = map[string][]string{
 		"setup", "backup", "login", "logs", "shell", "attach", "rsh", "forward", "workspace create", "release keep", "image build",
 		"team stolen", "image retire", "team init", "team use", "team add", "team add-key", "team replace-key", "team rm", "team merge",
 		"team upgrade", "team save", "team allow", "team forget", "team backup", "team recover", "plugin install",
-		"plugin rm", "plugin test", "plugin relay", "trust", "trust rm", "host link", "host audience", "host unlink",
+		"plugin sync", "plugin rm", "plugin test", "plugin relay", "trust", "trust rm", "host link", "host audience", "host unlink",
 		"host import", "depot use", "depot copy-from", "depot forget", "depot serve", "artifact build", "artifact bundle",
 		"artifact retire", "artifact trust", "mux serve", "ssh-setup", "ssh-proxy",
 	},

@@ -73,7 +73,7 @@ func startDepotAt(addr, dir, signers string) (use []string, stop func(), _ error
 	return nil, nil, errors.New("the depot has not started")
 }
 
-// cmdDepot is the script command `depot SIGNERS|stop|again`. It starts a depot in the directory "depot" and chooses it, or
+// cmdDepot is the script command `depot SIGNERS [DIR]|stop|again`. It starts a depot in DIR, by default "depot", and chooses it, or
 // stops it, or starts it again at its address.
 func cmdDepot(ts *testscript.TestScript, _ bool, args []string) {
 	p := current(ts)
@@ -90,9 +90,14 @@ func cmdDepot(ts *testscript.TestScript, _ bool, args []string) {
 	case "again":
 		p.restartDepot()
 	default:
-		use := started(startDepot(ts.MkAbs("depot"), ts.MkAbs(args[0])))
+		dir := ts.MkAbs("depot")
+		if len(args) > 1 {
+			dir = ts.MkAbs(args[1])
+		}
+
+		use := started(startDepot(dir, ts.MkAbs(args[0])))
 		p.restartDepot = func() {
-			started(startDepotAt(strings.TrimPrefix(use[2], "https://"), ts.MkAbs("depot"), ts.MkAbs(args[0])))
+			started(startDepotAt(strings.TrimPrefix(use[2], "https://"), dir, ts.MkAbs(args[0])))
 		}
 		ts.Check(ts.Exec("fleet", use...))
 	}

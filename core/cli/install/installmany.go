@@ -82,8 +82,11 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		r.linksByHost[l.Host] = append(r.linksByHost[l.Host], l)
 	}
 
+	e.UseTeamPlugins(p.Team())
 	if pace.DryRun {
 		printIncludedPlugins(e)
+	} else if err := opts.offerPluginSync(ctx, e, p); err != nil {
+		return err
 	}
 
 	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
@@ -236,7 +239,7 @@ func (r multiHostInstall) plannedAgentChanges(at *fanout.MachineCall, agent wire
 	}
 
 	has := artifact.ContentsReportedByPlane(agent)
-	if why := install.ReasonToKeepAgent(has, offered.Contents); why != "" {
+	if why := install.ReasonToKeepAgent(has, offered); why != "" {
 		at.Notef("%s", why)
 		return nil
 	}
@@ -247,6 +250,11 @@ func (r multiHostInstall) plannedAgentChanges(at *fanout.MachineCall, agent wire
 // printIncludedPlugins names the plugins that new machines would get. A dry run does not know their platforms.
 func printIncludedPlugins(e *installenv.Env) {
 	list, _ := e.PluginCatalog.List() // the install reports a damaged lock file
+	missing, _ := e.PluginCatalog.MissingPins()
+	for _, pin := range missing {
+		e.Call.Notef("warning: the team has pinned the plugin %s; before installing, run: fleet plugin sync", pin)
+	}
+
 	for _, p := range list.Plugins {
 		if p.State == plugin.StateTaken && len(p.Platforms) > 0 {
 			e.Call.Notef("the agent includes the plugin %s-%s %s, built for %s", p.Kind, p.Name, p.Version, strings.Join(p.Platforms, ", "))

@@ -61,6 +61,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
+	e.UseSelectedTeamPlugins()
 	in, err := e.Installer(nil, nil)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -16,6 +17,7 @@ import (
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/mux/server"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/text/printable"
@@ -61,7 +63,13 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		return
 	}
 
-	in, link, err := u.openInstaller(m)
+	env, err := u.Sibling() // the mux serves several teams, each with its own plugins
+	if err != nil {
+		return
+	}
+	defer env.Close()
+
+	in, link, err := u.openInstaller(env, m)
 	if err != nil {
 		return // the link was removed meanwhile
 	}
@@ -80,7 +88,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 
 		attempt := *in
 		attempt.ArtifactComposer = u.newArtifactComposer(in, m, dirs)
-		doc, err := u.tryUpdate(ctx, &attempt, m, link)
+		doc, err := u.tryUpdate(ctx, env, &attempt, m, link)
 		if doc != nil && doc.Artifact != nil {
 			up.ToVersion = doc.Artifact.Version
 		}
@@ -103,6 +111,10 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 			up.State = wire.UpdateExcluded
 			m.ReportProgress(up, "")
 			return
+		case code == plugin.CodeNotSynced:
+			up.State = wire.UpdateSkipped
+			m.ReportProgress(up, fmt.Sprintf("%s was not automatically updated to %s: %s; run fleet plugin sync", name, up.ToVersion, up.Detail))
+			return
 		case code == artifact.CodePluginKept:
 			up.State = wire.UpdateSkipped
 			notice := fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.ToVersion, up.Detail)
@@ -124,7 +136,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 }
 
 // openInstaller returns the install environment and the SSH link needed to update m.
-func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, localstate.Link, error) {
+func (u *autoUpdater) openInstaller(env *installenv.Env, m server.UpdateTarget) (*install.Env, localstate.Link, error) {
 	p, err := u.Dirs.OpenPlane(m.Hello.PlaneURL)
 	if err != nil {
 		return nil, localstate.Link{}, err
@@ -143,7 +155,7 @@ func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, locals
 		return nil, link, err
 	}
 
-	in, err := u.Installer(p, nil)
+	in, err := env.Installer(p, nil)
 	if err != nil {
 		return nil, link, err
 	}
@@ -154,7 +166,8 @@ func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, locals
 // newArtifactComposer returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
 func (u *autoUpdater) newArtifactComposer(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
 	key := func() (ssh.Signer, func(), error) { return u.loginKeyIfTouchless(m) }
-	return &addplugins.Composer{StockDirs: dirs, StockSigners: in.ArtifactSigners, PluginCatalog: u.PluginCatalog, SigningKey: key, Notef: u.Notef}
+	return &addplugins.Composer{StockDirs: dirs, StockSigners: in.ArtifactSigners,
+		PluginCatalog: in.ArtifactComposer.PluginCatalog, SigningKey: key, Notef: u.Notef}
 }
 
 // manualUpdateHint is the hint if an update needs the user.
@@ -205,13 +218,20 @@ func newerStockArtifact(ctx context.Context, artifacts *addplugins.Composer, m s
 
 // tryUpdate makes one attempt to update the machine. It fails if sessions are running. The SSH connection is kept
 // open during the attempt.
-func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.UpdateTarget, link localstate.Link) (*wire.InstallResult, error) {
+func (u *autoUpdater) tryUpdate(
+	ctx context.Context, env *installenv.Env, in *install.Env, m server.UpdateTarget, link localstate.Link,
+) (*wire.InstallResult, error) {
 	select {
 	case u.updateSlots <- struct{}{}:
 		defer func() { <-u.updateSlots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
+	if err := env.UseStoredTeamPlugins(m.Hello.PlaneURL); err != nil { // a pin can change while the update is deferred
+		return nil, err
+	}
+
 	defer m.HoldOpen()()
 	m.ReportProgress(wire.MuxAgentUpdate{FromVersion: m.AgentVersion, State: wire.UpdateRunning}, "")
 	return in.AutoUpdateOverConn(ctx, m.Conn, link, m.AgentVersion)

@@ -3,6 +3,7 @@ package plugin
 import (
 	"context"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,12 +12,14 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/teamplugins"
 )
 
 func listCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "ls",
-		Summary: "list the paths searched for plugins, and why each file was accepted or rejected",
+		Summary: "list the team's pins, the paths searched, and why each file was accepted or rejected",
 		Flags:   command.ListFlags(),
 		Run:     factory.AdaptRun(installenv.WithEnv(b, runList)),
 	}
@@ -26,7 +29,11 @@ func listCommand(b installenv.Build) *command.Command {
 var nonPluginPrograms = []string{"fleet-host", "fleet-plugins"}
 
 func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
+	team := e.UseSelectedTeamPlugins()
 	doc, err := e.PluginCatalog.List()
+	if err == nil {
+		doc.Pins, err = describePins(e.PluginCatalog, team)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot list plugins: %w", err)
 	}
@@ -61,5 +68,23 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		rows = append(rows, []string{p.Path, state, why})
 	}
 
+	for _, pin := range doc.Pins {
+		why := fmt.Sprintf("%s for %s, signed by %s", pin.Version, strings.Join(slices.Sorted(maps.Keys(pin.SHA256ByPlatform)), ", "), pin.Signer)
+		if !pin.IsSynced {
+			why += "; not synced"
+		}
+		rows = append(rows, []string{"team:" + pin.Name, "pinned", why})
+	}
+
 	return c.PrintTable(rows)
+}
+
+func describePins(catalog *plugin.Catalog, team *teamdir.View) (docs []plugin.PinDoc, _ error) {
+	missing, err := catalog.MissingPins()
+	for _, pin := range teamplugins.Pins(team) {
+		isMissing := slices.ContainsFunc(missing, func(m plugin.Pin) bool { return m.Name() == pin.Name() })
+		docs = append(docs, plugin.PinDoc{Name: pin.Name(), Version: pin.Description.Version,
+			SHA256ByPlatform: pin.SHA256ByPlatform, Signer: teamplugins.SignerName(team, pin), IsSynced: !isMissing})
+	}
+	return docs, err
 }

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,7 +25,8 @@ programs, and in /usr/lib/fleet/plugins, but never in PATH. A plugin and its par
 must not be writable by other users.
 
 fleet runs its own plugins if they match the plugins.lock file next to its programs. It runs a
-vendor's plugin only after fleet plugin install has recorded its SHA-256.
+vendor's plugin only after fleet plugin install has recorded its SHA-256, or after you have agreed
+to your team's pin with fleet plugin sync. A pinned plugin wins over your own build of that name.
 
 To connect with a vendor's transport, add --transport NAME and --transport-option KEY=VALUE to
 fleet install or fleet host link. The machine's link stores these settings. To choose a
@@ -37,23 +39,42 @@ transport for many hosts, add a rule to ~/.config/fleet/config.toml:
 
 PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 		Sub: []*command.Command{
-			listCommand(b), installCommand(b), removeCommand(b), describeCommand(b), testCommand(b), tcpRelayCommand(),
+			listCommand(b), installCommand(b), syncCommand(b), removeCommand(b), describeCommand(b), testCommand(b), tcpRelayCommand(),
 		},
 	}
 }
 
-const systemFlag = "system"
+const (
+	systemFlag = "system"
+	teamFlag   = "team"
+)
 
-// userOrSystemCatalog returns the user's plugin catalog, or the system-wide catalog if --system is set.
-func userOrSystemCatalog(b installenv.Build, c *factory.Call, system bool) (*plugin.Catalog, error) {
-	if !system {
-		e, err := installenv.New(b, c)
-		if err != nil {
-			return nil, err
-		}
-		return e.PluginCatalog, nil
+// scopeOptions says whose plugins a command changes.
+type scopeOptions struct {
+	systemWide, forTeam bool
+	signKeyFile         string
+}
+
+// open returns the catalog to change. The Env is nil with --system, which needs no home directory and ignores the team.
+func (opts *scopeOptions) open(ctx context.Context, b installenv.Build, c *factory.Call) (*plugin.Catalog, *installenv.Env, error) {
+	if opts.systemWide && opts.forTeam {
+		return nil, nil, fault.Usagef("cannot use --system with --team")
+	}
+	if opts.systemWide {
+		catalog, err := systemCatalog(b, c)
+		return catalog, nil, err
 	}
 
+	e, err := installenv.New(b, c)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	fetchTeam(ctx, c)
+	return e.PluginCatalog, e, nil
+}
+
+func systemCatalog(b installenv.Build, c *factory.Call) (*plugin.Catalog, error) {
 	if os.Geteuid() != 0 {
 		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change plugins for all users").
 			WithHint("%s", c.RerunCommand(command.WithShellPrefix("sudo"), command.WithFlag(systemFlag)))
@@ -75,6 +96,8 @@ func resolvePlugin(e *installenv.Env, what string) (path string, found *plugin.C
 		path, err = filepath.Abs(what)
 		return path, nil, err
 	}
+
+	e.UseSelectedTeamPlugins()
 	f, err := e.PluginCatalog.LookupByAnyName(what)
 	return f.Path, &f, err
 }

@@ -5,6 +5,9 @@
 // calls artifact.Contents.CheckPluginsKept with the machine's own files, under the install lock: an install and an update over
 // SSH, agentd update, which also serves orders, and a bundle. What the plane says about plugins can only prevent an order.
 //
+// A build that the team has pinned wins over every other build of that name, and no recipe leaves it out because this
+// workstation is missing it.
+//
 // The user's key signs only what this workstation has verified: the stock artifact by its signature, and each plugin by
 // the hash in a lock file. No byte comes from a machine or from the plane. The same stock artifact and plugins give the
 // same content hash on every workstation, so colleagues do not replace each other's artifacts.
@@ -94,9 +97,41 @@ func (c *Composer) newRecipe(goos, goarch string) (Recipe, error) {
 	return r, err
 }
 
+// pinOf returns the team's pin of a plugin for the recipe's platform, or nil.
+func (r Recipe) pinOf(name string) *plugin.Pin {
+	for _, b := range r.pluginBuilds {
+		if b.Pin != nil && b.Pin.Name() == name {
+			return b.Pin
+		}
+	}
+	return nil
+}
+
+// checkPinsSynced returns an error if this computer is missing a pinned build, other than those of the named plugins.
+func (r Recipe) checkPinsSynced(except []string) error {
+	for _, b := range r.pluginBuilds {
+		if b.Pin != nil && b.Path == "" && !slices.Contains(except, b.Pin.Name()) {
+			return b.Pin.NotSyncedError()
+		}
+	}
+	return nil
+}
+
+// AllowedLosses adds the downgrades that the team's pins permit on a machine to those that the user allows. Each names the
+// version that it replaces, because the machine may have another one by the time that an order runs.
+func (r Recipe) AllowedLosses(installed artifact.Contents, byUser artifact.AllowedPluginLosses) artifact.AllowedPluginLosses {
+	allowed := artifact.AllowedPluginLosses{Remove: byUser.Remove, Downgrade: slices.Clone(byUser.Downgrade)}
+	for _, p := range installed.Plugins {
+		if pin := r.pinOf(p.Name); pin != nil && p.Version != "" && pin.DowngradesFrom == p.Version {
+			allowed.Downgrade = append(allowed.Downgrade, artifact.DowngradeFrom(p.Name, p.Version))
+		}
+	}
+	return allowed
+}
+
 // availablePlugins lists the plugins that the stock artifact has from fleet artifact build --with, and then the installed plugins.
 func (r Recipe) availablePlugins() []wire.MachinePlugin {
-	all := slices.Clone(r.stock.VendorPlugins)
+	all := slices.DeleteFunc(slices.Clone(r.stock.VendorPlugins), func(p wire.MachinePlugin) bool { return r.pinOf(p.Name) != nil })
 	for _, b := range r.pluginBuilds {
 		all = append(all, b.AsMachinePlugin())
 	}
@@ -126,14 +161,18 @@ func (c *Composer) RecipeWithAllPlugins(goos, goarch string, except ...string) (
 			WithHint("fleet plugin ls lists them, and fleet plugin rm removes one")
 	}
 
-	return r, nil
+	return r, r.checkPinsSynced(except)
 }
 
 // RecipeWithExactPlugins returns the recipe with the given plugins and no others. It fails if this computer lacks one of
-// these builds.
+// these builds, or one that the team has pinned.
 func (c *Composer) RecipeWithExactPlugins(goos, goarch string, plugins []wire.MachinePlugin) (Recipe, error) {
 	r, err := c.newRecipe(goos, goarch)
 	if err != nil {
+		return r, err
+	}
+
+	if err := r.checkPinsSynced(nil); err != nil {
 		return r, err
 	}
 

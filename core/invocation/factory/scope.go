@@ -19,8 +19,10 @@ func HintScope() *command.HintScope {
 // needsNoPlane reports whether a command chooses its own plane, or uses none.
 func needsNoPlane(words []string) bool {
 	switch words[0] {
-	case "completion", "login", "mux", "plugin", "version":
+	case "completion", "login", "mux", "version":
 		return true
+	case "plugin":
+		return !slices.Contains(words, "sync") && !slices.Contains(words, "--team")
 	case "setup":
 		return !slices.ContainsFunc(words, func(word string) bool { return word == "--restore" || strings.HasPrefix(word, "--restore=") })
 	case "team":
