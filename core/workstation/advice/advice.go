@@ -49,6 +49,7 @@ type Facts struct {
 	ReleasesErr              error
 	OutdatedImages           staleimages.Names
 	OutdatedImageBuild       *localstate.ImageBuild // of the first outdated image, or nil
+	PluginDrifts             []PluginDrift
 	MachinesAwaitingApproval int
 	PendingApprovals         map[string]localstate.Approval // see localstate.Admissions.PendingApprovals
 }
@@ -57,7 +58,7 @@ type Facts struct {
 func (f *Facts) Items() []Item {
 	items := []Item{}
 	for _, find := range []func() []Item{f.planeAndDepotItems, f.deletedButRestoredItems, f.teamItems, f.machineItems,
-		f.allReleaseItems, f.orderItems, f.joinProblemItems, f.rotationItems} {
+		f.allReleaseItems, f.orderItems, f.pluginItems, f.joinProblemItems, f.rotationItems} {
 		items = append(items, find()...)
 	}
 	return items
