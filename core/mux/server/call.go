@@ -84,7 +84,7 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 		return
 	}
 
-	leave, ok := s.admission.admit(req.SessionID)
+	leave, ok := s.ScriptLease.admit(req.SessionID)
 	if !ok {
 		return
 	}

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/system/clipath"
 )
 
-// A script's mux (Config.ForScripts) admits each command before serving it. The invariants (R32):
+// A script's mux (Config.ScriptLease) admits each command before serving it. The invariants (R32):
 //
 //   - It expires scriptMuxLifetime after its start, when a key file of one of its logins changes, and at `fleet mux stop` or
 //     `fleet logout`. It then admits no command, so none can use a login that is older than that, even at a jump host.
@@ -34,8 +34,8 @@ const (
 	unusedTestTimeout = 5 * time.Second
 )
 
-// admission decides which commands a script's mux serves. It is safe for concurrent use. A nil admission admits all.
-type admission struct {
+// ScriptLease decides which commands a script's mux serves, and until when. It is safe for concurrent use. A nil lease admits all.
+type ScriptLease struct {
 	startedAt time.Time
 
 	mu             sync.Mutex
@@ -44,84 +44,87 @@ type admission struct {
 	connsByCommand map[string]map[*sharedConn]bool // the running commands, and the connections that they have used
 }
 
-func newAdmission() *admission {
-	return &admission{startedAt: time.Now(), keyFileStamps: map[string]string{}, connsByCommand: map[string]map[*sharedConn]bool{}}
+// NewScriptLease returns a lease that begins now.
+func NewScriptLease() *ScriptLease {
+	return &ScriptLease{startedAt: time.Now(), keyFileStamps: map[string]string{}, connsByCommand: map[string]map[*sharedConn]bool{}}
 }
 
+func (s *Server) isForScripts() bool { return s.ScriptLease != nil }
+
 // admit registers a command until leave() is called, unless the mux has expired.
-func (d *admission) admit(command string) (leave func(), ok bool) {
-	if d == nil {
+func (l *ScriptLease) admit(command string) (leave func(), ok bool) {
+	if l == nil {
 		return func() {}, true
 	}
-	if d.checkExpiry() {
+	if l.checkExpiry() {
 		return nil, false
 	}
 
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.connsByCommand[command] = map[*sharedConn]bool{}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.connsByCommand[command] = map[*sharedConn]bool{}
 	return func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		delete(d.connsByCommand, command)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.connsByCommand, command)
 	}, true
 }
 
 // checkExpiry looks at the clocks and the key files, and reports whether the mux has expired.
-func (d *admission) checkExpiry() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (l *ScriptLease) checkExpiry() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	age := max(time.Since(d.startedAt), time.Since(d.startedAt.Round(0))) // only the wall clock counts a suspend
-	d.isExpired = d.isExpired || age >= scriptMuxLifetime
-	for file, stamp := range d.keyFileStamps {
-		d.isExpired = d.isExpired || clipath.FileStamp(file) != stamp
+	age := max(time.Since(l.startedAt), time.Since(l.startedAt.Round(0))) // only the wall clock counts a suspend
+	l.isExpired = l.isExpired || age >= scriptMuxLifetime
+	for file, stamp := range l.keyFileStamps {
+		l.isExpired = l.isExpired || clipath.FileStamp(file) != stamp
 	}
-	return d.isExpired
+	return l.isExpired
 }
 
-func (d *admission) expire() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.isExpired = true
+func (l *ScriptLease) expire() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isExpired = true
 }
 
 // watchKeyFiles is called before a login.
-func (d *admission) watchKeyFiles(route *sshconfig.Chain) {
-	if d == nil {
+func (l *ScriptLease) watchKeyFiles(route *sshconfig.Chain) {
+	if l == nil {
 		return
 	}
 
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, file := range route.KeyFiles() {
-		if _, isWatched := d.keyFileStamps[file]; !isWatched {
-			d.keyFileStamps[file] = clipath.FileStamp(file)
+		if _, isWatched := l.keyFileStamps[file]; !isWatched {
+			l.keyFileStamps[file] = clipath.FileStamp(file)
 		}
 	}
 }
 
 // recordUse makes isHeld true for a connection until the command ends.
-func (d *admission) recordUse(command string, w *sharedConn) {
-	if d == nil {
+func (l *ScriptLease) recordUse(command string, w *sharedConn) {
+	if l == nil {
 		return
 	}
 
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if conns := d.connsByCommand[command]; conns != nil {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if conns := l.connsByCommand[command]; conns != nil {
 		conns[w] = true
 	}
 }
 
-func (d *admission) isHeld(w *sharedConn) bool {
-	if d == nil {
+func (l *ScriptLease) isHeld(w *sharedConn) bool {
+	if l == nil {
 		return false
 	}
 
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, conns := range d.connsByCommand {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, conns := range l.connsByCommand {
 		if conns[w] {
 			return true
 		}
@@ -131,7 +134,7 @@ func (d *admission) isHeld(w *sharedConn) bool {
 
 // serveBegin serves mux.OpBegin.
 func (a *requester) serveBegin(ctx context.Context) {
-	leave, ok := a.server.admission.admit(a.hello.CommandID)
+	leave, ok := a.server.ScriptLease.admit(a.hello.CommandID)
 	a.sendAnswer(mux.Answer{Superseded: !ok})
 	if !ok {
 		return
@@ -147,7 +150,7 @@ func (a *requester) serveBegin(ctx context.Context) {
 
 // awaitFurtherLogins gives the further logins that a script's command has begun mux.LoginGrace to finish.
 func (s *Server) awaitFurtherLogins(ctx context.Context, command string) {
-	if !s.ForScripts {
+	if !s.isForScripts() {
 		return
 	}
 
@@ -175,11 +178,11 @@ func (s *Server) awaitFurtherLogins(ctx context.Context, command string) {
 // testIfSilent returns when a script's connection has sent something recently, or has ended.
 func (a *requester) testIfSilent(ctx context.Context, w *sharedConn) {
 	s := a.server
-	if !s.ForScripts || w.isForLanes() {
+	if !s.isForScripts() || w.isForLanes() {
 		return
 	}
 
-	isHeld := s.admission.isHeld(w)
+	isHeld := s.ScriptLease.isHeld(w)
 	w.mu.Lock()
 	conn := w.liveConn()
 	if conn == nil || conn.SilentFor() < s.silenceBeforeTest {
@@ -204,7 +207,7 @@ func (a *requester) testIfSilent(ctx context.Context, w *sharedConn) {
 
 // exitIfUnneeded ends a script's mux that has no further use.
 func (s *Server) exitIfUnneeded() {
-	if s.admission == nil {
+	if !s.isForScripts() {
 		return
 	}
 
@@ -212,8 +215,9 @@ func (s *Server) exitIfUnneeded() {
 	hasClients, hasConns := s.clientCount > 0, len(s.conns) > 0
 	s.mu.Unlock()
 
-	isStarting := time.Since(s.admission.startedAt) < tickInterval // its first command is about to arrive
-	if !hasClients && (s.admission.checkExpiry() || !(hasConns || isStarting)) {
+	isStarting := time.Since(s.ScriptLease.startedAt) < tickInterval // its first command is about to arrive
+	isUnused := !hasConns && !isStarting
+	if !hasClients && (s.ScriptLease.checkExpiry() || isUnused) {
 		s.stopAccepting() // a client that has just been accepted is still served
 	}
 }

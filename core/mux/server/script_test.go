@@ -38,7 +38,7 @@ func (q closableQueue) Close() error {
 
 func startScriptMux(t *testing.T) *scriptMux {
 	m := &scriptMux{t: t, clients: make(queuedConns), exited: make(chan struct{})}
-	m.Server = New(Config{ForScripts: true, IdleTimeout: time.Minute, RemoveSocket: func() bool { return true },
+	m.Server = New(Config{ScriptLease: NewScriptLease(), IdleTimeout: time.Minute, RemoveSocket: func() bool { return true },
 		HasServiceEnded: m.serviceEnded.Load})
 	m.conn = &sharedConn{server: m.Server, routeKey: "web", usedAt: time.Now()}
 	m.conns["web"] = m.conn
@@ -69,7 +69,7 @@ func (m *scriptMux) send(h mux.Hello) (net.Conn, mux.Answer) {
 // begin starts a command that uses the connection, and runs until end() is called.
 func (m *scriptMux) begin(id string) (end func() error, isAdmitted bool) {
 	conn, a := m.send(mux.Hello{Op: mux.OpBegin, CommandID: id})
-	m.admission.recordUse(id, m.conn)
+	m.ScriptLease.recordUse(id, m.conn)
 	return conn.Close, !a.Superseded
 }
 
@@ -149,7 +149,7 @@ func TestExpiredScriptMuxAdmitsNoCommandAndCutsNone(t *testing.T) { // R32
 			synctest.Test(t, func(t *testing.T) {
 				m := startScriptMux(t)
 				endFirst, _ := m.begin("first")
-				m.admission.watchKeyFiles(&sshconfig.Chain{Target: &sshconfig.Config{IdentityFiles: []string{key}}})
+				m.ScriptLease.watchKeyFiles(&sshconfig.Chain{Target: &sshconfig.Config{IdentityFiles: []string{key}}})
 				row.happen(m, key)
 
 				endSecond, isAdmitted := m.begin("second")

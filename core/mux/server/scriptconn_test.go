@@ -111,7 +111,7 @@ func TestScriptTestsSilentConnectionBeforeUsingIt(t *testing.T) { // R32
 					conn.Close() // as the keepalive would
 				}
 			})
-			s := New(Config{ForScripts: true, Dial: func(context.Context, *sshconfig.Chain, func(string, ...any), io.Writer) (*ssh.Conn, error) {
+			s := New(Config{ScriptLease: NewScriptLease(), Dial: func(context.Context, *sshconfig.Chain, func(string, ...any), io.Writer) (*ssh.Conn, error) {
 				onSecondLogin()
 				return nil, errUnreachable
 			}})
