@@ -198,7 +198,8 @@ func (b *inputBuffer) reportPendingCtrlC() {
 	sent := min(max(b.sentOffset.Load()-b.baseOffset, 0), int64(len(b.unacked)))
 	isWaiting := ansi.HasKey(b.unacked[sent:], ansi.ControlKey('c'))
 	wasSent := ansi.HasKey(b.unacked[:sent], ansi.ControlKey('c'))
-	isPending := isWaiting || (wasSent && b.stalled)
+	isStuckInTransit := wasSent && b.stalled
+	isPending := isWaiting || isStuckInTransit
 	b.mu.Unlock()
 
 	if isPending {

@@ -60,7 +60,8 @@ func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w i
 
 		again := p.hasConnected
 		p.markConnected()
-		if again && resp.Header.Get(wire.HeaderLogsAfter) == "" && (len(seen.tail) > 0 || n == 0) {
+		cannotResume := again && resp.Header.Get(wire.HeaderLogsAfter) == ""
+		if cannotResume && (len(seen.tail) > 0 || n == 0) {
 			p.notify("some log lines may be missing")
 		}
 

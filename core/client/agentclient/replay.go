@@ -148,7 +148,8 @@ func (f *sessionFollower) withoutQueries(data []byte) []byte {
 	old := max(0, min(int64(len(data)), f.replayEndOffset-f.outputOffset))
 	out := f.queryFilter.filter(data[:old])
 	if f.outputOffset+old >= f.replayEndOffset {
-		if f.queryFilter.hasScrollRegion && f.joinsExisting && !f.reconnected && f.OnOutputSkipped != nil { // the region was meant for another window
+		isNewWindow := f.joinsExisting && !f.reconnected && f.OnOutputSkipped != nil
+		if f.queryFilter.hasScrollRegion && isNewWindow { // the region was meant for another window
 			out = append(out, ansi.ResetMargins...)
 		}
 		out = append(append(out, f.queryFilter.finish()...), data[old:]...)

@@ -111,7 +111,8 @@ func (c *Client) checkResultsMatchOrders(results []wire.OrderResult, want int, s
 
 	for i, r := range results {
 		machine, id := sent(i)
-		if r.Error == nil && (r.Order == nil || r.Order.Machine != machine || r.Order.ID != id) {
+		isForThisOrder := r.Order != nil && r.Order.Machine == machine && r.Order.ID == id
+		if r.Error == nil && !isForThisOrder {
 			return mismatch
 		}
 		clearLocalFields(r.Order)

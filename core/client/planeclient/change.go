@@ -50,7 +50,8 @@ func (c *Client) doSigningIfRequired(ctx context.Context, method, path string, i
 
 	err := c.do(ctx, method, path, in, out)
 	var f *fault.Error
-	if c.accessChangeSigner == nil || !errors.As(err, &f) || (f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired) {
+	needsSignature := errors.As(err, &f) && (f.Code == wire.CodeSignatureRequired || f.Code == wire.CodeTouchRequired)
+	if c.accessChangeSigner == nil || !needsSignature {
 		return err
 	}
 
@@ -70,7 +71,9 @@ func (c *Client) signAccessChange(ctx context.Context, what wire.AccessChange, p
 	// A signature is reused only for machine transfers: their signed path omits the machine ID, so one signature can
 	// cover several machines. For all other changes, the signed path equals the request path.
 	touchSuffices := s.lastHadTouch || !touch
-	if what.Path != path && what == s.lastChange && touchSuffices && time.Since(s.signedAt) < signatureReuseWindow {
+	isRecent := time.Since(s.signedAt) < signatureReuseWindow
+	continuesChange := what.Path != path && what == s.lastChange
+	if continuesChange && touchSuffices && isRecent {
 		return s.lastSignature, nil
 	}
 

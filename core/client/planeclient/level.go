@@ -12,7 +12,8 @@ import (
 func (c *Client) requireSupportedPlane(resp *http.Response, method, path string) error {
 	isAnswer := resp.StatusCode == http.StatusOK && method == http.MethodGet && path != wire.PathVersion
 	isUnknown := resp.StatusCode == http.StatusBadRequest || resp.StatusCode == http.StatusNotFound
-	if (isAnswer || isUnknown) && isJSON(resp) && wire.ParseLevel(resp.Header.Get(wire.HeaderLevel)).IsTooOld() {
+	isFromPlane := (isAnswer || isUnknown) && isJSON(resp)
+	if isFromPlane && wire.ParseLevel(resp.Header.Get(wire.HeaderLevel)).IsTooOld() {
 		return tooold.UnsupportedPlane(c.url)
 	}
 	return nil

@@ -33,7 +33,8 @@ func (c *Client) checkMachineIDMatches(asked, got string, err error) error {
 	if errors.As(err, &gone) { // verify the ID in a "deleted" error too, because that error makes fleet remove a link
 		got = gone.Deleted.Machine
 	}
-	if (err == nil || gone != nil) && got != asked {
+	namesMachine := err == nil || gone != nil
+	if namesMachine && got != asked {
 		err = fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about machine %s, not %s", c.url, got, asked)
 	}
 	return err

@@ -19,7 +19,8 @@ func orderPath(machine, id string) string {
 func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (Unverified[wire.OrderRecord], error) {
 	for again := false; ; again = true {
 		o, err := c.requestOrder(ctx, "POST", wire.PathOrders, s, s.MachineID, s.ID)
-		if f := fault.Of(err); err == nil || again || f.Code != codeUnreachable || ctx.Err() != nil {
+		wasUnreachable := err != nil && fault.Of(err).Code == codeUnreachable
+		if !wasUnreachable || again || ctx.Err() != nil {
 			return o, err
 		}
 	}

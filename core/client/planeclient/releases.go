@@ -1,7 +1,6 @@
 package planeclient
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -28,7 +27,9 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 	if err == nil {
 		clockErr := checkClockSkew(resp.Header, time.Now())
 		err = c.decode(ctx, resp, maxReleaseReportBytes, &report) // also with a wrong clock, because it closes the response
-		err = cmp.Or(clockErr, err)
+		if clockErr != nil {
+			err = clockErr
+		}
 	}
 	if err != nil {
 		return Unverified[wire.ReleaseReport]{}, err

@@ -116,7 +116,8 @@ func (r *rowReader) eachElement(open json.Delim, element func() error) error {
 
 	more()
 	token, err := r.Token()
-	if err != nil || (token == nil && open == '[') {
+	isNullList := token == nil && open == '['
+	if err != nil || isNullList {
 		return err
 	}
 	if token != open {

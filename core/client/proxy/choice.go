@@ -24,7 +24,8 @@ func (c Choice) SettingToStore(login Setting, stored *Setting) *Setting {
 
 	switch c.URLOrKeyword.Reveal() {
 	case "":
-		if login.URL.Empty() || (stored != nil && stored.IsExplicit) {
+		hasExplicitSetting := stored != nil && stored.IsExplicit
+		if login.URL.Empty() || hasExplicitSetting {
 			return nil
 		}
 	case FromLoginEnv:

@@ -37,7 +37,9 @@ type Setting struct {
 
 // FromEnv returns the setting given by HTTPS_PROXY and NO_PROXY, or by their lower-case forms.
 func FromEnv(getenv func(string) string) Setting {
-	return Setting{URL: secret.FromString(cmp.Or(getenv("HTTPS_PROXY"), getenv("https_proxy"))), NoProxy: cmp.Or(getenv("NO_PROXY"), getenv("no_proxy"))}
+	proxyURL := cmp.Or(getenv("HTTPS_PROXY"), getenv("https_proxy"))
+	noProxy := cmp.Or(getenv("NO_PROXY"), getenv("no_proxy"))
+	return Setting{URL: secret.FromString(proxyURL), NoProxy: noProxy}
 }
 
 var defaultPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
