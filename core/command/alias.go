@@ -36,7 +36,7 @@ func (a *App) resolveAlias(inv *invocation, table []*Command, word string, line,
 // isValidCommandLine reports whether a command line has only known flags, and not too many arguments.
 func (a *App) isValidCommandLine(line []string) bool {
 	inv, err := a.parseCommandLine(line)
-	return err == nil && inv.leaf != nil && (inv.leaf.MaxArgs < 0 || len(inv.args) <= inv.leaf.MaxArgs)
+	return err == nil && inv.leaf != nil && !inv.leaf.exceedsMaxArgs(len(inv.args))
 }
 
 // parseOutputFormatFlag parses "-o json" or "--output jsonl" at the start of args as --json or --jsonl. It returns the
@@ -59,7 +59,8 @@ func (inv *invocation) parseOutputFormatFlag(args []string) int {
 	}
 
 	f := inv.acceptedFlags.lookup(format)
-	if f == nil || (format != jsonFlag && format != jsonLinesFlag) {
+	isJSONFormat := format == jsonFlag || format == jsonLinesFlag
+	if f == nil || !isJSONFormat {
 		return 0
 	}
 

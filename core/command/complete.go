@@ -138,7 +138,8 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 	}
 
 	var c completion
-	if !inv.wantsHelp && !(inv.leaf.RestMode == RestRequired && (flagsEnded || len(inv.args) >= inv.maxArgs())) {
+	isInRemoteCommand := inv.leaf.RestMode == RestRequired && (flagsEnded || len(inv.args) >= inv.maxArgs())
+	if !inv.wantsHelp && !isInRemoteCommand {
 		c = a.completeValue(ctx, with, std, inv, CompletionSlot{Placeholder: argumentName(inv.leaf, len(inv.args)), TypedPrefix: word})
 	}
 	if len(inv.args) == 0 {

@@ -81,7 +81,8 @@ func (a *App) invocationsIn(example string) (calls [][]string) {
 	for line := range strings.SplitSeq(strings.ReplaceAll(example, "\\\n", ""), "\n") {
 		words, _ := splitLine(line)
 		for i, word := range words {
-			if word != a.Name || (i > 0 && words[i-1] != "|") {
+			beginsCommand := i == 0 || words[i-1] == "|"
+			if word != a.Name || !beginsCommand {
 				continue
 			}
 			args := words[i+1:]

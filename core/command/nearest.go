@@ -97,7 +97,8 @@ func editDistance(a, b string) int {
 				cost = 0
 			}
 			now[j] = min(one[j]+1, now[j-1]+1, one[j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+			isSwap := i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]
+			if isSwap {
 				now[j] = min(now[j], two[j-2]+1)
 			}
 		}

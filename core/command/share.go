@@ -28,7 +28,8 @@ func (s *CountOrPercent) Set(v string) error {
 		base = 10
 	}
 	n, err := strconv.ParseInt(digits, base, 0)
-	if err != nil || (percent && (n < 1 || n > 100)) {
+	isBadPercentage := percent && (n < 1 || n > 100)
+	if err != nil || isBadPercentage {
 		return fmt.Errorf("%q is neither a whole number nor a percentage from 1%% to 100%%", v)
 	}
 	*s = CountOrPercent{int(n), percent}
