@@ -134,7 +134,8 @@ func (t *widthTrial) observe(now linkSample, running int) {
 	if now.shortestTrip > 0 {
 		t.shortestTrip = min(cmp.Or(t.shortestTrip, now.shortestTrip), now.shortestTrip)
 		isFar := t.shortestTrip >= minQueueDelay // a near peer may be a proxy, which hides the link
-		t.sawRoom = t.sawRoom || (isFar && now.recentTrip-t.shortestTrip < max(t.shortestTrip/4, minQueueDelay))
+		hasNoQueue := isFar && now.recentTrip-t.shortestTrip < max(t.shortestTrip/4, minQueueDelay)
+		t.sawRoom = t.sawRoom || hasNoQueue
 	}
 
 	elapsed := now.at.Sub(t.periodStart.at)

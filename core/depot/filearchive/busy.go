@@ -82,7 +82,8 @@ func (p *Packer) addWithCompanions(f source, mayCut bool) error {
 		if err == errPostponed && p.postponed == nil {
 			p.postponed = &f
 		}
-		if err != nil && (err != errPostponed || !mayCut) {
+		mayContinue := err == errPostponed && mayCut
+		if err != nil && !mayContinue {
 			return err
 		} else if p.wholeFiles == whole { // a companion waits if its database does
 			break

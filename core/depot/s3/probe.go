@@ -65,7 +65,8 @@ func (b *Bucket) ProbeUploadMethod(ctx context.Context) (UploadMethod, error) {
 
 // isUploadUnsupported reports whether the bucket has refused an upload for good, or has not stored it.
 func isUploadUnsupported(err error) bool {
-	return errors.Is(err, depot.ErrObjectNotFound) || (errors.As(err, new(*depot.Refusal)) && !isBusy(err))
+	isFinalRefusal := errors.As(err, new(*depot.Refusal)) && !isBusy(err)
+	return errors.Is(err, depot.ErrObjectNotFound) || isFinalRefusal
 }
 
 // testUpload stores an object with a grant, and reads it back.

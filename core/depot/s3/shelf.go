@@ -284,7 +284,8 @@ func (s shelf) removeSomeExpired(ctx context.Context) {
 		if err == nil && header.Get(headerUntil) == end { // otherwise the name was deleted and put again
 			err = s.remove(ctx, name)
 		}
-		if (err != nil && !errors.Is(err, depot.ErrObjectNotFound)) || s.remove(ctx, expiryMarkerDir+marker) != nil {
+		objectRemains := err != nil && !errors.Is(err, depot.ErrObjectNotFound)
+		if objectRemains || s.remove(ctx, expiryMarkerDir+marker) != nil {
 			return
 		}
 	}

@@ -92,7 +92,8 @@ func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, pa
 
 	own := team.envelopePrefix(r.URL.Query().Get("invitation"), key.Fingerprint)
 	for _, l := range s.shelves.listAll(envelopesPrefix(team.shelfID), s.now()) {
-		if page.CallerMayStore && (l.baseName() == usedInvitationMark || strings.HasSuffix(l.Path, "."+page.DirectoryPublicKey)) {
+		showsUsedInvitation := l.baseName() == usedInvitationMark || strings.HasSuffix(l.Path, "."+page.DirectoryPublicKey)
+		if page.CallerMayStore && showsUsedInvitation {
 			invitation, _, _ := strings.Cut(strings.TrimPrefix(l.Path, envelopesPrefix(team.shelfID)), "/")
 			page.ServedInvitations = append(page.ServedInvitations, invitation)
 		}

@@ -72,7 +72,7 @@ func (s *Server) verifiedTeams() (map[string]*verifiedTeam, error) {
 
 func (c cachedTeam) reloadIfChanged(path string) (cachedTeam, error) {
 	file, err := os.Stat(path)
-	if err != nil || (os.SameFile(file, c.fileInfo) && file.ModTime().Equal(c.fileInfo.ModTime()) && file.Size() == c.fileInfo.Size()) {
+	if err != nil || c.wasReadFrom(file) {
 		return c, err
 	}
 	text, err := artifact.ReadFileLimited(path, signerfile.MaxTeamText)
@@ -249,4 +249,8 @@ func (s *Server) checkListDigest(r *http.Request) error {
 // isDigest reports whether a text is 64 hexadecimal digits.
 func isDigest(text string) bool {
 	return len(text) == 64 && strings.Trim(text, "0123456789abcdef") == ""
+}
+
+func (c cachedTeam) wasReadFrom(file os.FileInfo) bool {
+	return os.SameFile(file, c.fileInfo) && file.ModTime().Equal(c.fileInfo.ModTime()) && file.Size() == c.fileInfo.Size()
 }

@@ -19,7 +19,8 @@ const upgradeResponse = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade
 // serveRelay lets a party wait at its place, and joins it with the other party.
 func (s *Server) serveRelay(w http.ResponseWriter, r *http.Request) error {
 	name, party := r.PathValue("place"), depot.RelayParty(r.PathValue("party"))
-	if !placeNamePattern.MatchString(name) || (party != depot.PartyPerson && party != depot.PartyMachine) || r.Header.Get("Upgrade") != depot.UpgradeRelay {
+	isKnownParty := party == depot.PartyPerson || party == depot.PartyMachine
+	if !placeNamePattern.MatchString(name) || !isKnownParty || r.Header.Get("Upgrade") != depot.UpgradeRelay {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
 
@@ -81,7 +82,8 @@ func (s *Server) cutEndedRelaysLoop(ctx context.Context) {
 
 		keys, err := s.authorizedKeys()
 		s.relayPlaces.closeStreamsIf(func(signer string, until time.Time) bool {
-			return !s.now().Before(until) || (err == nil && !mayRelay(keys, signer))
+			lostRight := err == nil && !mayRelay(keys, signer)
+			return !s.now().Before(until) || lostRight
 		})
 	}
 }

@@ -34,7 +34,8 @@ func (s *Server) objectsNamedInBody(r *http.Request) (named []objectMeta, _ erro
 		}
 
 		for _, l := range s.objectsAtPath(path) {
-			if !seen[l.Path] && (l.Path == path || depot.ShelfDir(l.Path) == path) {
+			isNamed := l.Path == path || depot.ShelfDir(l.Path) == path
+			if !seen[l.Path] && isNamed {
 				seen[l.Path] = true
 				named = append(named, l)
 			}
