@@ -74,7 +74,8 @@ func (e *Env) runAgentdScript(ctx context.Context, l sshlink.Link, open openFunc
 	defer disconnect()
 
 	if _, err := m.verifyIdentity(ctx); err != nil {
-		if (isMismatchRevokedOrStopped(err) && !steps.HasCode(err, "stopped")) || ctx.Err() != nil {
+		isMismatchOrRevoked := isMismatchRevokedOrStopped(err) && !steps.HasCode(err, "stopped")
+		if isMismatchOrRevoked || ctx.Err() != nil {
 			return nil, err
 		}
 		wouldLogInput := len(in) > 0 && steps.HasCode(err, tooold.CodeAgent) // sudo without the gateway

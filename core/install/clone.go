@@ -39,8 +39,10 @@ func (op *installer) refuseClone(ctx context.Context) error {
 	}
 
 	newID := agentpath.IsPerHostDir(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostIdentityOf(op.inst.Facts).OSMachineIDDigest
-	allNew := l.Host != "" && newID && op.opts.MachineName != "" && op.opts.MachineName != row.Name
-	if row.CloneSuspected || (allNew && IsReportedRunning(row)) {
+	hasNewName := op.opts.MachineName != "" && op.opts.MachineName != row.Name
+	allNew := l.Host != "" && newID && hasNewName
+	originalRunsElsewhere := allNew && IsReportedRunning(row)
+	if row.CloneSuspected || originalRunsElsewhere {
 		return fault.New(fault.Refused, "clone_suspected",
 			"%s has the identity of %s (%s), which also appears to be running on another host", op.opts.Host, row.Name, row.ID).
 			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",

@@ -149,7 +149,8 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 
 	id, _, err := op.inst.IdentityOrWhyUnconfirmed(ctx)
 	checksIn := err == nil && id.ConfirmedRow != nil && id.ConfirmedRow.Fresh
-	if row.CloneSuspected || (IsReportedRunning(row) && !checksIn) {
+	runsElsewhere := IsReportedRunning(row) && !checksIn
+	if row.CloneSuspected || runsElsewhere {
 		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.MachineID
 	}
 

@@ -82,7 +82,8 @@ func (d Dir) Fetch(ctx context.Context, server Server, opts Options) (Copy, erro
 
 	// An earlier backup is finished first, or a slow link would start over every night. After a rotation, it is of no use.
 	begun := d.readState().Partial
-	if begun != nil && begun.Version != wanted.Version && begun.PlaneURL == wanted.PlaneURL && begun.CAPin == wanted.CAPin {
+	begunFromSamePlane := begun != nil && begun.PlaneURL == wanted.PlaneURL && begun.CAPin == wanted.CAPin
+	if begunFromSamePlane && begun.Version != wanted.Version {
 		if err := d.fetchOne(ctx, server, *begun, opts); err != nil && d.IsIncomplete() {
 			return Copy{}, err
 		}

@@ -96,5 +96,6 @@ func NeedsApply(data, version string, retry bool) bool {
 		return true
 	}
 	s := Read(data)
-	return s.AppliedVersionID != version || (retry && s.OutdatedWarning != nil)
+	retriesFailure := retry && s.OutdatedWarning != nil
+	return s.AppliedVersionID != version || retriesFailure
 }

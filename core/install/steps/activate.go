@@ -1,7 +1,6 @@
 package steps
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -69,7 +68,10 @@ func (a *Activation) keepCurrentVersion(deferral error) {
 func (a *Activation) StartService(ctx context.Context) (unchanged bool, err error) {
 	unchanged, err = a.registerAndStart(ctx)
 	flushErr := osservice.SyncFileSystems(ctx, a.Inst.RemoteShell)
-	return unchanged, cmp.Or(err, flushErr)
+	if err != nil {
+		return unchanged, err
+	}
+	return unchanged, flushErr
 }
 
 func (a *Activation) registerAndStart(ctx context.Context) (unchanged bool, err error) {
@@ -120,7 +122,8 @@ func (a *Activation) registerAndStart(ctx context.Context) (unchanged bool, err 
 		return false, err
 	}
 
-	return running && !replaced && !filesChanged && !stale, s.AwaitRunning(ctx)
+	wasUntouched := running && !replaced && !filesChanged && !stale
+	return wasUntouched, s.AwaitRunning(ctx)
 }
 
 // updateServiceIfChanged runs the service step if a registered service gets other files or another service manager.

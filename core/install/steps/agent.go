@@ -197,7 +197,8 @@ func (inst *Installation) restartAndWait(ctx context.Context, request func(conte
 	defer cancel()
 
 	before, err := inst.statusThenRequest(ctx, func(a Agent) error { return request(ctx, a) })
-	if before.StartedAt == nil || (err != nil && fault.Of(err).ExitStatus != fault.Unreachable) {
+	wasRefused := err != nil && fault.Of(err).ExitStatus != fault.Unreachable
+	if before.StartedAt == nil || wasRefused {
 		return err
 	}
 

@@ -252,7 +252,8 @@ func (c VersionChange) restoreServiceFileEdits(ctx context.Context) {
 // WithEditedServiceFileHint adds a hint to a failed update if the agent did not start, and one of its service files is edited.
 func (inst *Installation) WithEditedServiceFileHint(ctx context.Context, p *StepRunner, failure error) error {
 	isFailedStart := func(s wire.InstallStep) bool {
-		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheckIn)
+		startsAgent := s.Name == stepRestart || s.Name == stepFirstCheckIn
+		return s.Status == wire.StepFailed && startsAgent
 	}
 	if inst.deps.OverwriteServiceFiles || !slices.ContainsFunc(p.Result.Steps, isFailedStart) {
 		return failure

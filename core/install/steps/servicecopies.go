@@ -163,7 +163,10 @@ func containsAll(all, some []servicestate.FileHash) bool {
 // config can contain edits, unless the user asked to overwrite them.
 func (c *serviceChange) useSavedConfig(files []servicestate.FileHash) bool {
 	i := slices.IndexFunc(c.savedConfigs, func(r savedServiceConfig) bool {
-		return r.hasExactlyFiles(files) || (r.hasFilesBeforeEdits(files) && !c.req.OverwriteEdits)
+		if r.hasExactlyFiles(files) {
+			return true
+		}
+		return r.hasFilesBeforeEdits(files) && !c.req.OverwriteEdits
 	})
 	if i < 0 || c.switchesManager() {
 		return false

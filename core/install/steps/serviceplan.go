@@ -151,7 +151,8 @@ func (c *serviceChange) findOldConfig(ctx context.Context) (serviceConfig, error
 		l.Files = rendered.Files
 		c.uneditedHashes = append(c.uneditedHashes, osservice.FileHashes(l.Files)...)
 		wroteFiles := !differ || slices.Equal(osservice.FileHashes(l.Files), c.priorState.WrittenFiles)
-		if wroteFiles || (c.oldRenderedFiles == nil && len(c.priorState.WrittenFiles) == 0) {
+		knowsNoOldFiles := c.oldRenderedFiles == nil && len(c.priorState.WrittenFiles) == 0
+		if wroteFiles || knowsNoOldFiles {
 			c.oldRenderedFiles = l.Files
 		}
 		if wroteFiles {
