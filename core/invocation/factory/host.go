@@ -29,7 +29,9 @@ type HostArgument struct {
 // flag other than -i is given.
 func ResolveHostArgument(ctx context.Context, c *Call, word string, flags sshconfig.Flags) (HostArgument, error) {
 	typed, route := HostArgument{Destination: word, SSHFlags: flags}, flags
-	if route.IdentityFiles = nil; len(route.Args()) > 0 || (wire.CheckName(word) != nil && !wire.IsMachineID(word)) {
+	route.IdentityFiles = nil
+	mayNameMachine := wire.CheckName(word) == nil || wire.IsMachineID(word)
+	if len(route.Args()) > 0 || !mayNameMachine {
 		return typed, nil
 	}
 
@@ -65,7 +67,8 @@ func ResolveHostArgument(ctx context.Context, c *Call, word string, flags sshcon
 	if len(flags.IdentityFiles) > 0 {
 		h.SSHFlags.IdentityFiles = flags.IdentityFiles
 	}
-	if !c.WantsJSON() && (l.Host != word || !slices.Equal(h.SSHFlags.Args(), flags.Args())) {
+	differsFromTyped := l.Host != word || !slices.Equal(h.SSHFlags.Args(), flags.Args())
+	if !c.WantsJSON() && differsFromTyped {
 		c.Notef("fleet: the machine %s is at %s", word, command.Quote(append([]string{l.Host}, h.SSHFlags.Args()...)...))
 	}
 

@@ -77,7 +77,10 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 // isTeamUnverified reports whether this workstation has not verified the team yet, or verified it with a different pin
 // than --team-pin.
 func (f *Factory) isTeamUnverified(v *teamdir.View) bool {
-	return v == nil || (f.globals.TeamPin != "" && f.globals.TeamPin != v.TrustAnchor)
+	if v == nil {
+		return true
+	}
+	return f.globals.TeamPin != "" && f.globals.TeamPin != v.TrustAnchor
 }
 
 // WarnTeamProblems tells the user that files of a directory were refused. v can be nil.
