@@ -169,7 +169,8 @@ func (w *sharedConn) isForLanes() bool { return w.primaryKey != "" }
 
 // noteFurtherLogin records the outcome of a login, if it was a further one.
 func (s *Server) noteFurtherLogin(w *sharedConn, conn *ssh.Conn, err error) {
-	if w.isForLanes() && !errors.Is(err, context.Canceled) && !errors.Is(err, errNoLane) && (err != nil || conn.WasAttended()) {
+	wasTried := w.isForLanes() && !errors.Is(err, context.Canceled) && !errors.Is(err, errNoLane)
+	if wasTried && (err != nil || conn.WasAttended()) {
 		s.furtherLoginFailedAt.Store(w.primaryKey, time.Now())
 	}
 }

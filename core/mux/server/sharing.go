@@ -83,7 +83,9 @@ func (s *trafficTracker) shouldYield(asker string) bool {
 			continue
 		}
 		hasOther = true
-		hasBulk = hasBulk || (!t.pacesItself && time.Now().Before(t.bulkUntil))
+		if !t.pacesItself && time.Now().Before(t.bulkUntil) {
+			hasBulk = true
+		}
 	}
 
 	return hasOther && !hasBulk
