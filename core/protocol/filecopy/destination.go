@@ -160,7 +160,8 @@ func openDirectory(t FS, at string) (*os.File, error) {
 func followFinalSymlinks(t FS, at string) (string, error) {
 	for range 40 { // Linux follows at most 40 symbolic links
 		st, err := t.Lstat(strings.TrimRight(at, "/"))
-		if errors.Is(err, fs.ErrNotExist) || (err == nil && st.Mode()&fs.ModeSymlink == 0) {
+		isNoLink := err == nil && st.Mode()&fs.ModeSymlink == 0
+		if errors.Is(err, fs.ErrNotExist) || isNoLink {
 			return at, nil
 		}
 		if err != nil {

@@ -151,7 +151,10 @@ func (e *flushTracker) add(parent *incomingDir, name string) string {
 // shouldFlushPerEntry reports whether to flush the entries rather than their file systems. Files that the user named never wait
 // for other programs.
 func (e *flushSet) shouldFlushPerEntry(unwritten func() int64) bool {
-	return e.nonTopLevelCount == 0 || (e.nonTopLevelCount <= maxSmallTree && unwritten() >= int64(e.nonTopLevelCount)*flushCostBytes)
+	if e.nonTopLevelCount == 0 {
+		return true
+	}
+	return e.nonTopLevelCount <= maxSmallTree && unwritten() >= int64(e.nonTopLevelCount)*flushCostBytes
 }
 
 // errCannotReopen means that an entry is unreadable, or that another program has moved it.

@@ -145,7 +145,7 @@ func (l *frameConn) sendLoop() {
 	defer l.mu.Unlock()
 
 	for {
-		for (len(l.sendBuf) == 0 || l.corked) && !l.closed && l.err == nil {
+		for (len(l.sendBuf) == 0 || l.corked) && l.isOpen() {
 			l.stateCond.Wait()
 		}
 		if l.err != nil || len(l.sendBuf) == 0 {
@@ -183,7 +183,7 @@ func (l *frameConn) keepaliveLoop() {
 		}
 
 		l.mu.Lock()
-		if !l.sentRecently && len(l.sendBuf) == 0 && !l.closed && l.err == nil {
+		if !l.sentRecently && len(l.sendBuf) == 0 && l.isOpen() {
 			l.sendBuf = appendFrame(l.sendBuf, Noop, nil)
 			l.stateCond.Broadcast()
 		}
@@ -215,3 +215,6 @@ func (l *frameConn) close() {
 	l.stopContextWatch()
 	l.conn.Close()
 }
+
+// isOpen reports whether frames can still be sent. The caller holds the mutex.
+func (l *frameConn) isOpen() bool { return !l.closed && l.err == nil }

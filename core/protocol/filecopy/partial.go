@@ -144,7 +144,8 @@ func (f *incomingFile) closeUnfinished() {
 	f.file.Close()
 	defer f.lockFD.Close() // a nil file only returns an error
 	isWorthKeeping := f.writtenBytes >= minPartialSize || f.resumableBlocks*BlockSize >= minPartialSize
-	if f.inPlace || (f.lockFD != nil && !f.droppedOrFailed && isWorthKeeping) {
+	canResume := f.lockFD != nil && !f.droppedOrFailed && isWorthKeeping
+	if f.inPlace || canResume {
 		return
 	}
 	removeAt(f.dir.fd, f.tmpName)

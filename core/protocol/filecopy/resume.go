@@ -80,7 +80,8 @@ func (s *Sender) sampleHashIfEnabled(file *os.File, st *unix.Stat_t) []byte {
 
 // handleHashReply handles a Hash frame.
 func (s *Sender) handleHashReply(p []byte) error {
-	if len(s.unansweredQueries) == 0 || (len(p) != 0 && len(p) != hashLen) {
+	isHashOrEmpty := len(p) == 0 || len(p) == hashLen
+	if len(s.unansweredQueries) == 0 || !isHashOrEmpty {
 		return malformedf("the receiver sent a hash that is invalid, or was not requested")
 	}
 	q := <-s.unansweredQueries

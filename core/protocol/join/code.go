@@ -41,7 +41,8 @@ func NewCode() Code {
 // ParseCode reads a short or a long code, with the same tolerance as wire.NormalizeEnrollCode.
 func ParseCode(typed string) (c Code, ok bool) {
 	letters, ok := wire.NormalizeCodeChars(typed)
-	if !ok || (len(letters) != wire.CodeLength && len(letters) != LongCodeLength) {
+	hasValidLength := len(letters) == wire.CodeLength || len(letters) == LongCodeLength
+	if !ok || !hasValidLength {
 		return Code{}, false
 	}
 	return Code{LookupPart: letters[:wire.CodeLength], SecretPart: secret.FromString(letters[wire.CodeLength:])}, true

@@ -183,7 +183,8 @@ func checkScriptAllowed(limits *wire.SignerLimits, script *wire.OrderScript, ofR
 func allowedScriptName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire.Exact, allowed bool) {
 	digest := wire.ScriptDigest(script.Content)
 	for _, s := range limits.AllowedScripts {
-		if s.SHA256 == digest && (!allowed || s.Name == string(script.Name)) {
+		isBetterMatch := !allowed || s.Name == string(script.Name)
+		if s.SHA256 == digest && isBetterMatch {
 			name, allowed = wire.Exact(s.Name), true
 		}
 	}

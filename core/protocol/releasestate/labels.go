@@ -37,7 +37,8 @@ func WindowFromLabels(labels map[string]string) (wire.DailyWindow, error) {
 // WindowDiffersFromLabel reports whether the labels have WindowLabel, and an order has another window or none.
 func WindowDiffersFromLabel(labels map[string]string, window wire.DailyWindow) bool {
 	own, err := WindowFromLabels(labels)
-	return err != nil || (!own.IsZero() && own != window)
+	hasOtherWindow := !own.IsZero() && own != window
+	return err != nil || hasOtherWindow
 }
 
 // FrozenReleases returns the names in FreezeLabel.

@@ -103,7 +103,8 @@ func NeedsManualRetry(o *wire.OrderRecord) bool {
 	if o == nil {
 		return false
 	}
-	return (o.Failed() && !HasOrderExpired(o)) || o.Code == wire.OrderBatchFailed || o.OutcomeLostInRestore()
+	failedByItself := o.Failed() && !HasOrderExpired(o)
+	return failedByItself || o.Code == wire.OrderBatchFailed || o.OutcomeLostInRestore()
 }
 
 // HasOrderExpired reports whether the plane or the machine has found the order or its entry too old. o may be nil.

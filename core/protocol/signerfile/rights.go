@@ -21,7 +21,9 @@ func IntersectRights(a, b wire.Signer) (common wire.Signer, left bool) {
 
 	limits := *a.Limits
 	common.Limits = &limits
-	if until := b.Limits.ValidUntil; !until.IsZero() && (limits.ValidUntil.IsZero() || until.Before(limits.ValidUntil.Time)) {
+	until := b.Limits.ValidUntil
+	endsSooner := limits.ValidUntil.IsZero() || until.Before(limits.ValidUntil.Time)
+	if !until.IsZero() && endsSooner {
 		limits.ValidUntil = until
 	}
 

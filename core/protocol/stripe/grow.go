@@ -135,7 +135,9 @@ func (c *Conn) growIfFast(now speed) {
 	if g.isBusy || g.nextStep == len(steps) || now.steady < nearWindow {
 		return
 	}
-	if from := steps[g.nextStep].from; len(c.sets) > 1 && (now.steady < from.steady || now.burst < from.burst) {
+	from := steps[g.nextStep].from
+	isTooSlow := now.steady < from.steady || now.burst < from.burst
+	if len(c.sets) > 1 && isTooSlow {
 		return
 	}
 

@@ -190,7 +190,9 @@ func (r *Roster) checkUsingCache(keys keyParseCache) error {
 				return fmt.Errorf("the key %s appears twice", key.Fingerprint)
 			}
 			seen[key.Fingerprint] = true
-			hasAdmin = hasAdmin || (m.Admin && key.Kind() == wire.SignerFull)
+			if m.Admin && key.Kind() == wire.SignerFull {
+				hasAdmin = true
+			}
 		}
 	}
 

@@ -51,7 +51,8 @@ func VerifyReceivedList(inForce *Membership, staged *StagedLists, last signerfil
 	}
 
 	isPinned := len(u.History.Lists) > 0
-	if sent.ReplaceOtherChain && (IsOtherTeamOrFork(err) || (isPinned && errors.Is(err, ErrGap))) {
+	isUnreachable := IsOtherTeamOrFork(err) || (isPinned && errors.Is(err, ErrGap))
+	if sent.ReplaceOtherChain && isUnreachable {
 		next, err = FromTrustedUpdate(u)
 		last = signerfile.LastSeenList{}
 	}

@@ -17,7 +17,8 @@ type LabelSetCondition struct {
 // Match reports whether labels meet the condition.
 func (s LabelSetCondition) Match(labels map[string]string) bool {
 	value, has := labels[s.Key]
-	return (has && (s.Values == nil || slices.Contains(s.Values, value))) != s.Negated
+	isInSet := has && (s.Values == nil || slices.Contains(s.Values, value))
+	return isInSet != s.Negated
 }
 
 // SplitLabelSets separates the LabelSetCondition conditions of a selector from those that ParseSelector reads.

@@ -89,7 +89,12 @@ func (s Signer) Kind() SignerKind {
 // PublishableReleases and neither of these may run nothing.
 func (s Signer) HasAllowlist() bool {
 	l := s.Limits
-	return l != nil && (len(l.AllowedCommands)+len(l.AllowedScripts)+len(l.PublishableReleases) > 0 || l.AllowFiles || s.NeedsAccessFeature())
+	if l == nil {
+		return false
+	}
+
+	namesWork := len(l.AllowedCommands)+len(l.AllowedScripts)+len(l.PublishableReleases) > 0
+	return namesWork || l.AllowFiles || s.NeedsAccessFeature()
 }
 
 // NeedsAccessFeature reports whether the key has limits that only an agent with FeatureAccess knows.
@@ -109,7 +114,10 @@ func (s Signer) IsViewOnly() bool { return s.Limits != nil && s.Limits.ViewOnly 
 
 // MayPublish reports whether the key may write versions of a release, unless it has expired.
 func (s Signer) MayPublish(release string) bool {
-	return !s.HasAllowlist() || (!s.IsViewOnly() && slices.Contains(s.Limits.PublishableReleases, release))
+	if !s.HasAllowlist() {
+		return true
+	}
+	return !s.IsViewOnly() && slices.Contains(s.Limits.PublishableReleases, release)
 }
 
 // ExpiresAt returns when the key's time runs out, or the zero time.

@@ -92,7 +92,10 @@ func (r WorkspaceRepo) Check() error {
 	}
 	scheme, rest, _ := strings.Cut(r.URL, "://") // split by hand, because url.Parse refuses some URLs that git accepts
 	host, _, _ := strings.Cut(rest, "/")
-	if at := strings.LastIndexByte(host, '@'); at >= 0 && (strings.Contains(host[:at], ":") || strings.Contains(strings.ToLower(scheme), "http")) {
+	at := strings.LastIndexByte(host, '@')
+	hasPassword := at >= 0 && strings.Contains(host[:at], ":")
+	mayHaveToken := at >= 0 && strings.Contains(strings.ToLower(scheme), "http")
+	if hasPassword || mayHaveToken {
 		return fmt.Errorf("the URL of %s %w", rest[at+1:], ErrRepoSecret)
 	}
 	if r.URL == "" || !clean(r.URL) || strings.Contains(r.URL, "::") {
