@@ -147,7 +147,9 @@ func (k *keyFilter) Read(p []byte) (int, error) {
 
 func (k *keyFilter) addByte(b byte) {
 	length := len(k.partialEscape)
-	if (length == 1 && b == '[') || (length > 1 && length < maxKeySequence && b >= ' ') {
+	beginsSequence := length == 1 && b == '['
+	continuesSequence := length > 1 && length < maxKeySequence && b >= ' '
+	if beginsSequence || continuesSequence {
 		k.partialEscape = append(k.partialEscape, b)
 		if length > 1 && b >= '@' {
 			k.finishEscape(ansi.DecodeKey(k.partialEscape))

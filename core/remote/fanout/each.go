@@ -63,13 +63,15 @@ func (s CommandSpec) RunEachHost(ctx context.Context, c *command.Call, pace Pace
 	}
 
 	call := *c
-	call.JSONLines = c.JSONLines || (!c.JSON && !command.IsTerminal(c.Stdout))
+	feedsProgram := !c.JSON && !command.IsTerminal(c.Stdout)
+	call.JSONLines = c.JSONLines || feedsProgram
 	return sel.RunEach(ctx, factory.CallOf(&call), machines, do, nil)
 }
 
 // dryRunOutcome is the MachineFunc for a dry run. It describes the action without connecting.
 func (s *Selection) dryRunOutcome(_ context.Context, o *MachineCall) (Outcome, error) {
-	if s.Spec.NeedsSSHLink && o.Link == nil && !o.UsesRelay && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
+	hasNoRoute := o.Link == nil && !o.UsesRelay && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot
+	if s.Spec.NeedsSSHLink && hasNoRoute {
 		return Outcome{}, NoSSHDestinationError(o.Call, o.Machine)
 	}
 	description := "would " + s.Spec.DryRunVerb
@@ -241,7 +243,9 @@ func (s *Selection) causesPartialExit(r wire.Result) bool {
 
 // printSummary names the machines that are left to do. The counts come last, where scripts expect them.
 func (s *Selection) printSummary(c *command.Call, unfinished UnsuccessfulMachines, machines int) {
-	if s.Quiet && (machines > 0 || s.IgnoreMissing) && len(unfinished.Failed)+len(unfinished.NotBegun) == 0 {
+	allSucceeded := len(unfinished.Failed)+len(unfinished.NotBegun) == 0
+	isExpectedCount := machines > 0 || s.IgnoreMissing
+	if s.Quiet && isExpectedCount && allSucceeded {
 		return
 	}
 

@@ -36,7 +36,8 @@ func (p *Pace) resolvePercentages(machines int) {
 }
 
 func (p Pace) check(allAtOnce bool) error {
-	if (!allAtOnce && cmp.Or(p.ParallelFlag.N, p.Parallel) < 1) || p.MaxFailed < 0 {
+	hasNoSlot := !allAtOnce && cmp.Or(p.ParallelFlag.N, p.Parallel) < 1
+	if hasNoSlot || p.MaxFailed < 0 {
 		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
 	}
 	return nil

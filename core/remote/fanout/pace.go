@@ -77,5 +77,6 @@ func (p *pacer) hasSlot() bool {
 
 // reachedFailureLimit reports whether a canary has failed, or too many machines.
 func (p *pacer) reachedFailureLimit() bool {
-	return p.canaryFailed || (p.MaxFailed > 0 && p.failed >= p.MaxFailed)
+	hasTooManyFailures := p.MaxFailed > 0 && p.failed >= p.MaxFailed
+	return p.canaryFailed || hasTooManyFailures
 }
