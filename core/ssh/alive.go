@@ -115,7 +115,9 @@ func (c *Conn) sendKeepalive() error {
 func (c *Conn) timeKeepalive() error {
 	began := time.Now()
 	err := c.sendKeepalive()
-	if took, best := int64(time.Since(began)), c.fastestPing.Load(); err == nil && (best == 0 || took < best) {
+	took, best := int64(time.Since(began)), c.fastestPing.Load()
+	isFastest := best == 0 || took < best
+	if err == nil && isFastest {
 		c.fastestPing.Store(took)
 	}
 	return err

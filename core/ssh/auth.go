@@ -309,7 +309,9 @@ func (a *loginKeyLoader) signerForFile(path string, agentKeys []ssh.Signer) ssh.
 
 	// Like OpenSSH, check permissions only on files that this account owns. This allows a secret mounted into
 	// a container, which typically has another owner and is group-readable.
-	if sys, ok := st.Sys().(*syscall.Stat_t); st.Mode().Perm()&0o077 != 0 && (!ok || int(sys.Uid) == os.Getuid()) {
+	sys, ok := st.Sys().(*syscall.Stat_t)
+	mayBeOurs := !ok || int(sys.Uid) == os.Getuid()
+	if mayBeOurs && st.Mode().Perm()&0o077 != 0 {
 		a.recordSkippedKey("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
 	}

@@ -69,7 +69,8 @@ func ProxyEnviron(environ []string, program, socket string, needsDisplay bool) [
 func userDialogProgram(env map[string]string) string {
 	require := strings.ToLower(env["SSH_ASKPASS_REQUIRE"])
 	hasDesktop := env["DISPLAY"] != "" || env["WAYLAND_DISPLAY"] != ""
-	if require == "never" || (require != "force" && !hasDesktop) {
+	needsMissingDesktop := require != "force" && !hasDesktop
+	if require == "never" || needsMissingDesktop {
 		return ""
 	}
 

@@ -94,7 +94,9 @@ func (c *Config) IgnoredOptions() []OptionLine {
 			l.Value = "default " + seconds // fleet honours RekeyLimit's data limit, but not its time limit
 			out = append(out, l)
 		}
-		if supportedKeywords[l.Keyword] || slices.Contains(c.defaultsDump.values(l.Keyword), l.Value) || (isNone(l.Value) && !c.defaultsDump.has(l.Keyword)) {
+		isDefault := slices.Contains(c.defaultsDump.values(l.Keyword), l.Value)
+		isTurnedOff := isNone(l.Value) && !c.defaultsDump.has(l.Keyword)
+		if supportedKeywords[l.Keyword] || isDefault || isTurnedOff {
 			continue
 		}
 		out = append(out, l)

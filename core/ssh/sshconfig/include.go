@@ -79,7 +79,8 @@ func (v *cacheInputs) hashReferencedEnvVars(text string) {
 // change even if all local files stay the same.
 func refersToOtherUserHome(line string) bool {
 	for i := 0; i+1 < len(line); i++ {
-		if line[i] == '~' && isEnvNameRune(rune(line[i+1])) && (i == 0 || strings.IndexByte(whitespace+"=,", line[i-1]) >= 0) {
+		beginsWord := i == 0 || strings.IndexByte(whitespace+"=,", line[i-1]) >= 0
+		if line[i] == '~' && isEnvNameRune(rune(line[i+1])) && beginsWord {
 			return true
 		}
 	}

@@ -196,7 +196,8 @@ func (r Resolver) assignTransport(c *Chain, f Flags) error {
 	}
 
 	maps.Copy(chosen.Options, typed)
-	if len(chosen.Options) == 0 && (chosen.Name == "" || chosen.Name == c.TransportName()) {
+	keepsTransport := chosen.Name == "" || chosen.Name == c.TransportName()
+	if len(chosen.Options) == 0 && keepsTransport {
 		return nil
 	}
 	if chosen.Name == "" {
