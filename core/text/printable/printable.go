@@ -108,7 +108,8 @@ func (l *escapingWriter) Write(p []byte) (int, error) {
 	whole := len(text)
 	for i := 1; i <= min(utf8.UTFMax, len(text)); i++ {
 		if c := text[len(text)-i]; utf8.RuneStart(c) {
-			if !utf8.FullRune(text[len(text)-i:]) || (i == 1 && c == '\r') {
+			mayBeginLineEnd := i == 1 && c == '\r'
+			if !utf8.FullRune(text[len(text)-i:]) || mayBeginLineEnd {
 				whole -= i
 			}
 			break

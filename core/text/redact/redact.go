@@ -83,12 +83,14 @@ func containsIPv6OrMAC(t string) bool {
 	}
 
 	for start := range len(t) {
-		if !isHexDigit(t[start]) || (start > 0 && !isAddressSeparator(t[start-1])) {
+		isInsideWord := start > 0 && !isAddressSeparator(t[start-1])
+		if !isHexDigit(t[start]) || isInsideWord {
 			continue
 		}
 		for end := start + 1; end <= min(len(t), start+maxAddressLen); end++ {
 			part := t[start:end]
-			if (end == len(t) || isAddressSeparator(t[end])) && strings.ContainsAny(part, "0123456789") && isAddress(part) {
+			endsWord := end == len(t) || isAddressSeparator(t[end])
+			if endsWord && strings.ContainsAny(part, "0123456789") && isAddress(part) {
 				return true
 			}
 		}

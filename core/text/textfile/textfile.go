@@ -121,7 +121,8 @@ func (r *normalizingReader) consumeLineEnd() bool {
 	if r.consumePrefix("\n") || r.consumePrefix("\r\n") {
 		return true
 	}
-	if (r.usesBareCR || !r.firstLineEnded) && r.consumePrefix("\r") {
+	mayEndWithCR := r.usesBareCR || !r.firstLineEnded
+	if mayEndWithCR && r.consumePrefix("\r") {
 		r.usesBareCR = true
 		return true
 	}
