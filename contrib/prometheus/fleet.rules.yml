@@ -65,6 +65,7 @@ groups:
   # depotd serve --metrics-listen. To retire that depot, remove its target.
   - name: fleet-depot
     rules:
+      # The last condition recognizes a depot by its metrics, and so ends seven days after its last response.
       - alert: FleetDepotDown
         expr: |
           max(fleet_problems{kind="depot_down"}) > 0

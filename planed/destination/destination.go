@@ -16,6 +16,8 @@ import (
 	"embed"
 	"encoding/hex"
 	"errors"
+	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -87,6 +89,25 @@ func (d Destination) Recipient() string { return cmp.Or(d.MailTo, "webhook") }
 func (d Destination) StateID() string {
 	sum := sha256.Sum256([]byte(d.Selector() + "\n" + d.MailTo + "\n" + d.Webhook.Reveal()))
 	return hex.EncodeToString(sum[:16])
+}
+
+// Summarize returns a text that is equal for equal lists, and reveals no recipient.
+func Summarize(all []Destination) string {
+	var ids []string
+	for _, d := range all {
+		ids = append(ids, d.StateID())
+	}
+	slices.Sort(ids)
+	return fmt.Sprintf("a list of %d with the digest %.4x", len(ids), sha256.Sum256([]byte(strings.Join(ids, " "))))
+}
+
+// HideRecipient removes the webhook's host from an error of Command, because the host can contain a token.
+func (d Destination) HideRecipient(err error) error {
+	webhook, parseErr := url.Parse(d.Webhook.Reveal())
+	if err == nil || parseErr != nil || webhook.Hostname() == "" {
+		return err
+	}
+	return errors.New(strings.ReplaceAll(err.Error(), webhook.Hostname(), "the webhook's host"))
 }
 
 // netrcPreamble lets curl read the login from a descriptor, so that it is in no argument and no further file.

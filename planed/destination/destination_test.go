@@ -1,6 +1,7 @@
 package destination
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -97,4 +98,11 @@ func FuzzNoDestinationGetsEverything(f *testing.F) {
 			t.Errorf("%q has a destination without labels", text)
 		}
 	})
+}
+
+func TestErrorsOmitHostOfWebhook(t *testing.T) {
+	d := Destination{Webhook: secret.FromString("https://token.hooks.example/x")}
+	if got := d.HideRecipient(errors.New("curl: Could not resolve host: token.hooks.example")); strings.Contains(got.Error(), "token") {
+		t.Errorf("got %q", got)
+	}
 }

@@ -64,6 +64,12 @@ func (n *Notifier) findNewFailingChecksOf(ctx context.Context, id string, now ti
 		return err
 	}
 
+	c := condition{id, newFailingCheck}
+	if !n.isInScope(doc.Machine.Labels) {
+		delete(n.unreportedConditions, c)
+		return nil
+	}
+
 	known := n.state.ReportedChecks[id] // nil if an older planed has reported the machine
 	current := failingChecks(&doc.Machine)
 	fresh := maps.Clone(current)
@@ -72,7 +78,6 @@ func (n *Notifier) findNewFailingChecksOf(ctx context.Context, id string, now ti
 		return reported
 	})
 
-	c := condition{id, newFailingCheck}
 	if known != nil && len(fresh) > 0 {
 		s := cmp.Or(n.unreportedConditions[c], &pendingEvent{noticedAt: now})
 		s.failingChecks = fresh

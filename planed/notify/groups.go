@@ -62,9 +62,10 @@ type quietPeriod struct {
 func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]*conditionGroup, error) {
 	groups := map[groupKey]*conditionGroup{}
 	lastQueued := n.lastQueuedPositions()
+	started := time.Now() // later than now if the searches had to wait for other destinations
 	for c, s := range n.unreportedConditions {
 		unjudged := s.readyAt.IsZero() && !now.Before(s.notBefore)
-		if unjudged && ctx.Err() == nil && time.Since(now) <= sendBudget {
+		if unjudged && ctx.Err() == nil && time.Since(started) <= sendBudget {
 			if err := n.markReadyOrPostpone(ctx, c, s, now); err != nil {
 				return nil, err
 			}

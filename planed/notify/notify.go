@@ -101,6 +101,7 @@ type Config struct {
 type Notifier struct {
 	Config
 	lastSendErr           atomic.Pointer[string]
+	hasDroppedEvent       bool // since the last successful send
 	state                 state
 	leaderTerm            int64                       // the leadership term (see Election.TryLead) in which the state was loaded
 	stateDirty            bool                        // the state has unsaved changes
@@ -183,6 +184,7 @@ func (n *Notifier) Run(ctx context.Context) {
 
 func (n *Notifier) reportEvents(ctx context.Context) error {
 	if n.Scope != nil {
+		defer n.forgetHarmlessSendError()
 		return errors.Join(n.findNewFailingChecks(ctx), n.reportMachineProblems(ctx))
 	}
 	return errors.Join(n.queueExpiryWarnings(ctx), n.queueOverviewProblems(ctx), n.pollStuckAndPaused(ctx),

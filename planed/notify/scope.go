@@ -124,3 +124,12 @@ func (n *Notifier) scopedMachine(m *wire.Machine, name string) *wire.ScopedMachi
 	}
 	return scoped
 }
+
+// forgetHarmlessSendError ends the failure of a destination that has missed nothing, because the problem ended before a retry.
+// Otherwise the failure would last until its next event, which can take months.
+func (n *Notifier) forgetHarmlessSendError() {
+	isIdle := len(n.unreportedConditions) == 0 && len(n.state.Outbox) == 0
+	if isIdle && !n.hasDroppedEvent {
+		n.lastSendErr.Store(nil)
+	}
+}

@@ -35,10 +35,12 @@ type customers struct {
 	t   *testing.T
 	dir string
 
-	mu       sync.Mutex
-	devices  map[string]device
-	broken   map[string]bool // by customer; a delivery then hangs, and fails
-	received map[string][]wire.ScopedNotification
+	mu          sync.Mutex
+	devices     map[string]device
+	broken      map[string]bool // by customer; a delivery then hangs, and fails
+	received    map[string][]wire.ScopedNotification
+	latest      *Notifier // of the last call of serve
+	searchDelay time.Duration
 }
 
 func newCustomers(t *testing.T) *customers {
@@ -81,6 +83,7 @@ func (c *customers) Machine(_ context.Context, id string) (*machine.Row, error) 
 func (c *customers) FindMachines(
 	_ context.Context, sel store.Selection, _ wire.MachineSortKey, _ int,
 ) (found []wire.MachineSortKey, _ error) {
+	time.Sleep(c.searchDelay)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -136,6 +139,7 @@ func (c *customers) serve(customer string) (stop func()) {
 		c.t.Fatal(err)
 	}
 
+	c.latest = n
 	var wg sync.WaitGroup
 	wg.Go(func() { n.Run(ctx) })
 	return func() { cancel(); wg.Wait() }
@@ -331,5 +335,36 @@ func TestMainDestinationIsToldBothNames(t *testing.T) {
 		p.locked(func() { p.names["web"] = "spare" })
 		p.set("web", 0)
 		p.expect(time.Hour, "kiosk has returned (now named spare)")
+	})
+}
+
+func TestSlowSearchesOnlyDelayAlerts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCustomers(t)
+		c.searchDelay = sendBudget / 2
+		defer c.serve("a")()
+
+		c.put("1", "apple", "a", unhealthy)
+		c.expect(5*time.Minute, "a", "apple has the warning health_failing")
+	})
+}
+
+func TestDestinationThatMissedNothingIsNotFailing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCustomers(t)
+		c.broken["a"] = true
+		defer c.serve("a")()
+
+		c.put("1", "apple", "a", unhealthy)
+		c.expect(3*time.Minute, "a")
+		if c.latest.LastSendError() == "" {
+			t.Fatal("got no error while an alert waits")
+		}
+
+		c.put("1", "apple", "a", 0)
+		c.expect(10*time.Minute, "a")
+		if got := c.latest.LastSendError(); got != "" {
+			t.Errorf("got %q after the problem ended, want no error", got)
+		}
 	})
 }

@@ -99,6 +99,7 @@ func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *pendingE
 	err := n.deliver(ctx, doc, s)
 	if err == nil || ctx.Err() != nil {
 		n.lastSendErr.Store(nil)
+		n.hasDroppedEvent = false
 		n.retry.recordSuccess()
 		return err == nil
 	}
@@ -108,6 +109,7 @@ func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *pendingE
 	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.LastSendError())
 	if s.shouldDrop(n.Policy.MinInterval()) {
 		log.Error("the notification program failed too often; dropping the event")
+		n.hasDroppedEvent = true
 		return true
 	}
 

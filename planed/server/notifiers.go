@@ -82,7 +82,9 @@ func (s *Server) openScopedNotifiers() error {
 		argv, env := d.Command(os.Environ())
 		c := s.notifierConfig("destination/"+d.StateID(), filepath.Join(o.Dir, name))
 		c.Store = shared
-		c.Scope = &notify.Scope{Labels: d.Labels, Send: notify.Command{Argv: argv, Env: env}.SendScoped}
+		c.Scope = &notify.Scope{Labels: d.Labels, Send: func(ctx context.Context, doc *wire.ScopedNotification) error {
+			return d.HideRecipient(notify.Command{Argv: argv, Env: env}.SendScoped(ctx, doc))
+		}}
 		c.GroupAllKinds = true
 		c.Log = o.Log.With("for", d.Selector())
 

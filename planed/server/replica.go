@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/destination"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/store/postgres"
 )
@@ -118,6 +119,7 @@ func (s *Server) replicaReport() admin.Replica {
 			"certificate-life": o.CertificateLifetime.String(), "mtls-url": cmp.Or(o.MTLSURL, given[false]),
 			"gate-token-file": given[o.GateTokenFile != ""], "tls-cert": given[o.CertFile != ""],
 			"check-rate": fmt.Sprint(o.TargetCheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.NotifyProgram != ""],
+			"notify-destinations": destination.Summarize(o.NotifyDestinations),
 		}}
 
 	r.Depot = o.DepotWatch.Health()

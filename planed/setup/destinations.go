@@ -111,7 +111,8 @@ func (s *installer) testDestination(
 	ctx context.Context, account *syscall.Credential, options planeOptions, d destination.Destination,
 ) error {
 	doc := wire.ScopedNotification{
-		Schema: wire.SchemaScopedNotification, Event: wire.NotifyTest, NoticedAt: wire.Time{Time: time.Now()}, Summary: s.testSummary(),
+		Schema: wire.SchemaScopedNotification, Event: wire.NotifyTest, NoticedAt: wire.Time{Time: time.Now()},
+		Summary: "this is a test message from fleet",
 	}
 	argv, env := d.Command(options.environment())
 	if err := runTestMessage(ctx, account, argv, env, doc, doc.Summary); err != nil {

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"io"
 	"net/http"
 	"time"
 
@@ -15,7 +16,7 @@ const healthTimeout = 5 * time.Second
 var (
 	errHung          = refusal{http.StatusServiceUnavailable, "the depot is hung, or its disk does not respond"}
 	errNoSigners     = refusal{http.StatusServiceUnavailable, "the depot cannot read its signers or member lists"}
-	errNoConnections = refusal{http.StatusServiceUnavailable, "the depot has no connection left"}
+	errNoConnections = refusal{http.StatusServiceUnavailable, "the depot has reached its connection limit"}
 )
 
 // snapshot is the state of a depot that responds.
@@ -26,18 +27,42 @@ type snapshot struct {
 	fault                                error // why the depot cannot work, or nil
 }
 
-// serveHealth responds with 200 even if the depot is full, because it still relays and serves downloads.
-func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) error {
-	state, responds := s.awaitSnapshot(r.Context())
+// checkHealth succeeds even if the depot is full, because it still relays and serves downloads.
+func (s *Server) checkHealth(ctx context.Context) (wire.DepotSpace, error) {
+	state, responds := s.awaitSnapshot(ctx)
 	if !responds {
-		return errHung
+		return wire.DepotSpace{}, errHung
 	}
-	if state.fault != nil {
-		return state.fault
+	return state.space, state.fault
+}
+
+func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) error {
+	space, err := s.checkHealth(r.Context())
+	if err != nil {
+		return err
 	}
 
 	w.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(w).Encode(state.space)
+	return json.NewEncoder(w).Encode(space)
+}
+
+// servePublicHealth omits the space. Its requests take turns, so that a flood of them cannot delay the plane's probe.
+func (s *Server) servePublicHealth(w http.ResponseWriter, r *http.Request) error {
+	ctx, cancel := context.WithTimeout(r.Context(), healthTimeout)
+	defer cancel()
+
+	select {
+	case s.publicHealthSlot <- struct{}{}:
+		defer func() { <-s.publicHealthSlot }()
+	case <-ctx.Done():
+		return errHung
+	}
+
+	if _, err := s.checkHealth(ctx); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, "ok\n")
+	return err
 }
 
 // awaitSnapshot takes one snapshot at a time, so that a dead disk blocks only one thread.

@@ -42,8 +42,14 @@ func TestHealthReportsSpaceAndFaults(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			s := openIdleServer(t)
 			test.cause(s)
-			if got := getHealth(s); got.Code != test.status || !strings.Contains(got.Body.String(), test.text) {
+			got := httptest.NewRecorder()
+			s.withErrorResponse(s.serveHealth).ServeHTTP(got, httptest.NewRequest(http.MethodGet, "/healthz", nil))
+			if got.Code != test.status || !strings.Contains(got.Body.String(), test.text) {
 				t.Errorf("got %d %s, want %d %s", got.Code, got.Body, test.status, test.text)
+			}
+
+			if public := getHealth(s); public.Code != test.status || strings.Contains(public.Body.String(), "used") {
+				t.Errorf("the main port returned %d %s, want %d without the space", public.Code, public.Body, test.status)
 			}
 		})
 	}
@@ -67,6 +73,7 @@ func TestDeadDiskFailsHealthAndBlocksOneThread(t *testing.T) {
 		repaired := make(chan struct{})
 		entered := make(chan struct{}, 10)
 		s.snapshotSlot = make(chan struct{}, 1)
+		s.publicHealthSlot = make(chan struct{}, 1)
 		s.slotStore.statDisk = func() diskspace.Disk {
 			entered <- struct{}{}
 			<-repaired

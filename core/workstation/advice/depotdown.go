@@ -1,8 +1,6 @@
 package advice
 
 import (
-	"errors"
-
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/alertkind"
@@ -16,16 +14,11 @@ func (f *Facts) depotOutage() error {
 	}
 
 	for _, err := range []error{syncErr, f.DepotUsageErr, f.ReleasesErr} {
-		if isDepotOutage(err) {
+		if depot.SeemsDown(err) {
 			return err
 		}
 	}
 	return nil
-}
-
-// isDepotOutage is false for a depot that responds with another certificate.
-func isDepotOutage(err error) bool {
-	return errors.Is(err, depot.ErrUnreachable) && !errors.Is(err, depot.ErrPinMismatch)
 }
 
 // depotOutageItems reports an outage that the plane has not noticed, such as that of a depot on another host.

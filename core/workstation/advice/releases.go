@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/releasestate"
@@ -17,7 +18,7 @@ import (
 )
 
 func (f *Facts) allReleaseItems() (items []Item) {
-	hasOtherItem := f.ClockSkewErr != nil || isDepotOutage(f.ReleasesErr) || (f.Team != nil && f.Team.SyncErr != nil)
+	hasOtherItem := f.ClockSkewErr != nil || depot.SeemsDown(f.ReleasesErr) || (f.Team != nil && f.Team.SyncErr != nil)
 	if f.ReleasesErr != nil && !hasOtherItem {
 		items = append(items, f.depotErrorItem("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
