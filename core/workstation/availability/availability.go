@@ -32,8 +32,8 @@ import (
 // Period is the time that a report is about. It includes Since, but not Until.
 type Period struct{ Since, Until time.Time }
 
-// Summarize returns a row for each machine that was not deleted before the period. The history must have the devices' events
-// from the start of the period until the present, sorted by time, and their coverage.
+// Summarize returns a row for each machine that was not deleted or replaced before the period. The history must have the
+// devices' events from the start of the period until the present, sorted by time, and their coverage.
 func Summarize(devices []lookup.Device, history wire.Events, period Period) wire.Availabilities {
 	eventsByMachine := map[string][]wire.Event{}
 	for _, e := range history.Events {
@@ -53,6 +53,9 @@ func Summarize(devices []lookup.Device, history wire.Events, period Period) wire
 		var row []device
 		for _, d := range succession {
 			row = append(row, device{Device: d, coverage: history.CoverageByMachine[d.ID], events: eventsByMachine[d.ID]})
+		}
+		if at, isKnown := row[len(row)-1].replacedAt(); isKnown && at < whole.from {
+			continue // its successor is not selected
 		}
 		report.Machines = append(report.Machines, summarizeRow(row, planeDown, whole))
 	}
@@ -108,8 +111,8 @@ func summarizeRow(devices []device, planeDown []span, period span) wire.Availabi
 func timesInService(devices []device, period span) []span {
 	service := make([]span, len(devices))
 	end := period.until
-	if at := devices[len(devices)-1].ReplacedAt(); !at.IsZero() { // its successor is not selected
-		end = min(end, at.Unix())
+	if at, isKnown := devices[len(devices)-1].replacedAt(); isKnown { // its successor is not selected
+		end = min(end, at)
 	}
 
 	for i, d := range slices.Backward(devices) {
@@ -119,12 +122,30 @@ func timesInService(devices []device, period span) []span {
 
 		start := d.coverage.JoinedAt.Unix()
 		if i > 0 { // a spare can have joined long before it took over
-			start = max(start, devices[i-1].ReplacedAt().Unix())
+			if at, isKnown := devices[i-1].replacedAt(); isKnown {
+				start = max(start, at)
+			}
 		}
 		service[i] = span{max(start, period.from), min(end, d.coverage.Until.Unix())}
 		end = min(end, start)
 	}
 	return service
+}
+
+// replacedAt returns the second in which the device was replaced. If the plane did not record it, the start of the device's
+// final absence stands in.
+func (d device) replacedAt() (second int64, isKnown bool) {
+	if at := d.ReplacedAt(); !at.IsZero() {
+		return at.Unix(), true
+	}
+
+	absences := periodsOf(d.events, wire.EventAbsent)
+	if d.Replaced == nil || !d.hasJoined() || len(absences) == 0 {
+		return 0, false
+	}
+
+	last := absences[len(absences)-1]
+	return last.from, last.until >= d.coverage.Until.Unix()
 }
 
 func (d device) hasJoined() bool { return d.coverage.JoinedAt != nil && d.coverage.Until != nil }

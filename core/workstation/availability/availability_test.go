@@ -269,3 +269,18 @@ func TestEachDeviceIsInOneRow(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestRetiredDeviceWithoutTimeOfReplacementHasNoEndlessOutage(t *testing.T) {
+	history := alwaysKnown()
+	until := history.CoverageByMachine["m"].Until.Time
+	silence := int64(until.Sub(timeOf(10)).Seconds())
+	history.Events = []wire.Event{{Machine: "m", Kind: wire.EventAbsent, At: wire.Time{Time: timeOf(10)}, DurationS: &silence}}
+	devices := []lookup.Device{{ID: "m", Replaced: &wire.Replacement{SuccessorID: "not selected"}}}
+
+	if row := Summarize(devices, history, Period{timeOf(0), timeOf(20)}).Machines[0]; *row.OnlinePercent != 100 {
+		t.Errorf("got %v percent in the period of its replacement, want 100", *row.OnlinePercent)
+	}
+	if rows := Summarize(devices, history, Period{timeOf(20), timeOf(30)}).Machines; len(rows) != 0 {
+		t.Errorf("got %+v for a later period, want no row", rows)
+	}
+}
