@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/planed/destination"
 )
 
-const failingCheckIn = `{"level":1,"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},
+const failingCheckIn = `{"level":2,"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},
 "readiness":{"blockers":[{"code":"health_failing","severity":"warn","detail":"the health check till fails"}]}}`
 
 // webhooks serves the webhooks of customers. That of c0 hangs until the test ends, and that of c1 fails.
