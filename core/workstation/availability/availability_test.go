@@ -180,6 +180,7 @@ func TestSummaryAgreesWithStepByStepModel(t *testing.T) {
 			devices = append(devices, d)
 		}
 		history.SortByTime()
+		latest := devices[count-1]
 		devices = rapid.Permutation(devices).Draw(t, "order")
 
 		periods := [][2]int{{0, steps}, {drawStep(t, "since"), drawStep(t, "until")}}
@@ -190,6 +191,12 @@ func TestSummaryAgreesWithStepByStepModel(t *testing.T) {
 		for _, period := range periods {
 			since, until := min(period[0], period[1]), max(period[0], period[1])
 			rows := Summarize(devices, history, Period{timeOf(since), timeOf(until)}).Machines
+			if at := latest.ReplacedAt(); !at.IsZero() && at.Before(timeOf(since)) {
+				if len(rows) != 0 {
+					t.Fatalf("got %+v, want no row for a device that was replaced earlier", rows)
+				}
+				continue
+			}
 			if len(rows) != 1 || rows[0].MachineID != fmt.Sprint("m_", count-1) || len(rows[0].ReplacedIDs) != count-1 {
 				t.Fatalf("got %+v, want one row for the latest device", rows)
 			}
