@@ -59,3 +59,29 @@ func TestNewMachinePollsUnlessPlaneIsOverloaded(t *testing.T) { // R19, R64
 		})
 	}
 }
+
+func TestFirstClaimFollowsProbesWithoutAnotherCheckIn(t *testing.T) { // R64
+	synctest.Test(t, func(t *testing.T) {
+		w, p, _ := running(t)
+		synctest.Wait()
+		w.r.startedAt = time.Now()
+		probedAt := time.Now().Add(time.Second)
+		w.r.BlockerCode = func() string {
+			if time.Now().Before(probedAt) {
+				return wire.OrderNotProbed
+			}
+			return ""
+		}
+
+		w.r.OnCheckIn(true)
+		synctest.Sleep(time.Second / 2)
+		if got := p.take(); len(got) != 0 {
+			t.Fatalf("got %q before the probes", got)
+		}
+
+		synctest.Sleep(time.Second)
+		if got := p.take(); len(got) != 1 {
+			t.Errorf("got %q after the probes, want one claim", got)
+		}
+	})
+}

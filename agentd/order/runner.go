@@ -36,7 +36,9 @@ const (
 	minBatchPollDelay = wire.MinNextClaimS * time.Second
 	// probeGrace is how long after its start agentd does not report that the probes hold the orders.
 	probeGrace = time.Minute
-	never      = math.MaxInt64
+	// probePollInterval is how soon a claim that waits for the first probes is considered again.
+	probePollInterval = 200 * time.Millisecond
+	never             = math.MaxInt64
 	// maxLogged limits the number of messages in Runner.lastErrByMessage.
 	maxLogged = 1000
 )
@@ -122,7 +124,8 @@ type Runner struct {
 	startedAt time.Time
 	spawn     func(func()) // runs a function in the background
 
-	sawOverload bool // it ends the polls of WantsJoinPolls; only Run's goroutine uses it
+	awaitsProbes bool // the latest step postponed a claim for them; only Run's goroutine uses it
+	sawOverload  bool // it ends the polls of WantsJoinPolls; only Run's goroutine uses it
 
 	// The next three fields are atomic because the OnCheckIn method sets them and must not block. It cannot take
 	// mu, which is held while the journal is written to disk.
@@ -228,6 +231,9 @@ func (r *Runner) Run(ctx context.Context) {
 // nextStepTimer returns a channel that fires when the runner has something to do by itself, or nil if only a check-in or a
 // person can give it work.
 func (r *Runner) nextStepTimer(running bool) <-chan time.Time {
+	if r.awaitsProbes {
+		return time.After(probePollInterval)
+	}
 	if running {
 		return time.After(sessionPollInterval)
 	}
@@ -241,6 +247,7 @@ func (r *Runner) nextStepTimer(running bool) <-chan time.Time {
 
 // step runs one iteration of the runner's loop. It reports whether any order is still running.
 func (r *Runner) step(ctx context.Context) (running bool) {
+	r.awaitsProbes = false
 	r.applyStops(ctx)
 	running = r.pollSessions()
 	if !r.shouldConnect() {
