@@ -52,6 +52,14 @@ func (t *theftRun) closingList(isFinished bool) team.FollowUps {
 		}
 	}
 
+	isPinFinal := t.record.Old == nil || t.record.IsFinished
+	switch {
+	case t.server != nil && isFinished:
+		tasks.Add(t.server.FollowUps(t.server.Replacement(t.record))...)
+	case !isPinFinal:
+		tasks.Add(team.FollowUpf(team.Broken, "Any invitation that you create now stops working when this run finishes. fleet then writes a new one for each member."))
+	}
+
 	// If fleet cannot read the team, the steps have failed with the same error.
 	_ = teamautosave.WithCurrentState(t.call.Call, func(c *factory.Call) error {
 		p, err := teamautosave.RequireTeamPlane(c)
@@ -61,8 +69,8 @@ func (t *theftRun) closingList(isFinished bool) team.FollowUps {
 
 		v := p.Team()
 		tasks.Add(team.QuarantineFollowUps(p, theft.Losses.Machines)...)
-		tasks.Add(theft.FollowUps(v)...)
 		tasks.Add(leaver{name: theft.Member}.followUps(p, true)...)
+		tasks.Add(theft.FollowUps(v)...)
 
 		// New server keys come with new invitations, which have the team's new pin.
 		change := team.ListChangeOutcome{UnlinkedMachines: t.unlinkedMachines, RevokedAdminKey: theft.WasAdmin && t.record.Old == nil}
@@ -70,10 +78,5 @@ func (t *theftRun) closingList(isFinished bool) team.FollowUps {
 		return nil
 	})
 
-	if t.server != nil && isFinished {
-		tasks.Add(t.server.FollowUps(t.server.Replacement(t.record))...)
-	}
-
-	isPinFinal := t.record.Old == nil || t.record.IsFinished
 	return append(tasks.ByUrgency(), RecoveryFollowUps(t.call, isPinFinal)...)
 }

@@ -212,8 +212,13 @@ func (t *Theft) DescribePlaneLosses(ctx context.Context, client *planeclient.Cli
 		isLeaving := func(key wire.PersonKey) bool { return slices.Contains(leaving, key.Fingerprint) }
 		isDeparting := slices.ContainsFunc(p.Keys, isLeaving) && len(membersOfPlaneUser(after, p)) == 0
 		isLetIn := slices.ContainsFunc(undo.Lock, func(locked wire.Person) bool { return locked.Name == p.Name })
-		if !p.Locked && (isDeparting || isLetIn) {
+		wasOnLaptop := slices.ContainsFunc(p.Keys, func(key wire.PersonKey) bool { return slices.Contains(t.LaptopKeys(), key.Fingerprint) })
+		switch {
+		case p.Locked:
+		case isLetIn, isDeparting && wasOnLaptop:
 			lines = append(lines, "lock "+p.Name+", and revoke their waiting orders, unused admissions and tokens: "+cmp.Or(strings.Join(p.TokenNames, ", "), "none"))
+		case isDeparting: // a thief can add anyone's public key to the team, so a revert alone locks nobody
+			lines = append(lines, "lock "+p.Name+", or ask you to if their login is older than the theft")
 		}
 
 		for _, key := range undo.RemoveKeys[p.Name] {

@@ -45,7 +45,9 @@ func (t *Theft) FollowUps(v *teamdir.View) (tasks FollowUps) {
 
 	tasks.Add(t.victimFollowUps(v)...)
 	for _, job := range t.Jobs {
-		tasks.Add(FollowUpf(Broken, "Make a new key where %s runs, and add it", job.Name).WithCommand(job.AddAgain))
+		if v.MemberList.Member(job.Name) == nil {
+			tasks.Add(FollowUpf(Broken, "Make a new key where %s runs, and add it", job.Name).WithCommand(job.AddAgain))
+		}
 	}
 
 	losses := t.Losses // a job's key may have been on the laptop, so it must not come back
