@@ -51,8 +51,8 @@ func VerifyReceivedList(inForce *Membership, staged *StagedLists, last signerfil
 	}
 
 	isPinned := len(u.History.Lists) > 0
-	isUnreachable := IsOtherTeamOrFork(err) || (isPinned && errors.Is(err, ErrGap))
-	if sent.ReplaceOtherChain && isUnreachable {
+	isOtherChain := IsOtherTeamOrFork(err) || (isPinned && errors.Is(err, ErrGap))
+	if sent.ReplaceOtherChain && isOtherChain {
 		next, err = FromTrustedUpdate(u)
 		last = signerfile.LastSeenList{}
 	}
