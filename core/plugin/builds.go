@@ -68,7 +68,7 @@ func (c *Catalog) VendorBuildsFor(goos, goarch string) (builds []PlatformBuild, 
 		if pin.GoesTo(goos, goarch) {
 			builds = append(builds, c.pinnedBuild(pin, found, platform))
 		} else if !pin.isTransport() && pin.Description.ActsOn(goos, goarch) {
-			leftOut = append(leftOut, fmt.Sprintf("machines with %s will not get %s, because the team has pinned no build for them", platform, pin))
+			leftOut = append(leftOut, fmt.Sprintf("the team has pinned no build of %s for machines with %s", pin, platform))
 		}
 	}
 

@@ -73,7 +73,7 @@ func (p *updatePlan) useTeamPlugins(ctx context.Context, agents map[string]wire.
 	if err != nil {
 		return err
 	}
-	if p.isDryRun {
+	if p.isDryRun || p.opts.confirmsDowngrade { // --yes asks for no prompt, but agrees to no plugin
 		p.env.UseTeamPlugins(plane.Team())
 		return nil
 	}

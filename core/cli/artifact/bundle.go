@@ -33,7 +33,7 @@ func bundleCommand(b installenv.Build) *command.Command {
 		Summary: "write one file that enrolls or updates a machine without SSH",
 		Help: `The file is a shell archive that contains the agent, your plane's URL and pin, and public keys.
 It contains no secrets and works for any number of machines. The command prints the file's
-SHA-256 in sha256sum format. The agent includes the probes and service managers that you added
+SHA-256 in sha256sum format. The agent includes the probes and service managers that you or your team added
 with fleet plugin install, in which case your key signs it.
 
 Copy the file to the machine, verify its SHA-256 there, and run sh fleet-join.sh. The machine

@@ -71,7 +71,7 @@ func (opts *installOptions) confirm(ctx context.Context, c *factory.Call, change
 			c.Notef("warning: this replaces the team's build of %s with another build of the same version", change.Pin)
 		}
 		if dropped := change.DroppedPlatforms(); len(dropped) > 0 {
-			c.Notef("warning: unlike the present pin, %s has no build for %s", change.Pin, strings.Join(dropped, ", "))
+			c.Notef("warning: unlike the current pin, %s has no build for %s", change.Pin, strings.Join(dropped, ", "))
 		}
 		if change.IsDowngrade() {
 			c.Notef("this downgrades %s from %s to %s", change.Pin.Name(), change.Replaced.Version, change.Pin.Description.Version)

@@ -65,5 +65,5 @@ func revertedPluginFollowUps(v *teamdir.View, names []string) (tasks FollowUps) 
 	return append(tasks,
 		FollowUpf(AccessRemains, "Take the thief's plugins off the machines").WithCommand(update),
 		FollowUpf(AccessRemains, "Rebuild the machines that got those plugins, and any bundle or image made since the theft. To find the machines").
-			WithCommand("fleet events | grep plugin"))
+			WithCommand("fleet events --since 90d | grep plugin"))
 }

@@ -35,7 +35,7 @@ func (t *Theft) FollowUps(v *teamdir.View) (tasks FollowUps) {
 		tasks.Add(FollowUpf(AccessRemains, "fleet cannot tell what the thief changed in the team, so review every member").WithCommand("fleet team status"))
 	}
 	if t.HasNoHistory && t.WasAdmin && len(v.PluginPins()) > 0 {
-		tasks.Add(FollowUpf(AccessRemains, "The pins of plugins stay too, so compare their digests with the vendors' files").WithCommand("fleet plugin ls --json"))
+		tasks.Add(FollowUpf(AccessRemains, "Plugin pins also remain, so compare their digests with the vendors' files").WithCommand("fleet plugin ls --json"))
 	}
 
 	others := slices.DeleteFunc(slices.Clone(t.OthersAdded), func(name string) bool { return v.MemberList.Member(name) == nil })

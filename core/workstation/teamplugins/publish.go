@@ -19,7 +19,7 @@ import (
 type Change struct {
 	Pin    plugin.Pin
 	Builds plugin.Builds
-	// Replaced is the plugin's present pin, or the zero value.
+	// Replaced is the plugin's current pin, or the zero value.
 	Replaced teamdir.PluginPin
 
 	archive *depot.ShelfArchive // set by Store.Upload
@@ -53,7 +53,7 @@ func (c *Change) ReplacesBuild() bool {
 	return false
 }
 
-// DroppedPlatforms returns the platforms that have a build only in the present pin, sorted.
+// DroppedPlatforms returns the platforms that have a build only in the current pin, sorted.
 func (c *Change) DroppedPlatforms() (dropped []string) {
 	for _, platform := range (plugin.Pin{SHA256ByPlatform: c.Replaced.SHA256ByPlatform}).Platforms() {
 		if c.Pin.SHA256ByPlatform[platform] == "" {

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -137,11 +138,20 @@ func (s Store) pruneBeforeReplacing(ctx context.Context, reservation depot.Reser
 	return depot.DeleteMany(ctx, s.shelf(), reservation, names)
 }
 
-// prunableObjects spares the pinned and the recent builds, because the response to a theft may return to them.
+// prunableObjects spares every archive that was pinned recently, because the response to a theft may return to it. Those are the
+// recent uploads, and the one before them.
 func prunableObjects(items []depot.ShelfItem, pinnedPrefix string, now time.Time) (names []string) {
-	for _, item := range items {
-		isRecent := now.Sub(item.StoredAt) <= teamdir.ReplacedFileRetention
-		if !isRecent && !strings.HasPrefix(item.Name, pinnedPrefix) {
+	old := slices.DeleteFunc(slices.Clone(items), func(item depot.ShelfItem) bool {
+		return now.Sub(item.StoredAt) <= teamdir.ReplacedFileRetention
+	})
+	if len(old) == 0 {
+		return nil
+	}
+
+	newest := slices.MaxFunc(old, func(a, b depot.ShelfItem) int { return a.StoredAt.Compare(b.StoredAt) })
+	newestArchive, _, _ := strings.CutLast(newest.Name, ".")
+	for _, item := range old {
+		if !strings.HasPrefix(item.Name, pinnedPrefix) && !strings.HasPrefix(item.Name, newestArchive+".") {
 			names = append(names, item.Name)
 		}
 	}

@@ -88,8 +88,10 @@ func TestPruningKeepsWhatRevertMayNeed(t *testing.T) {
 	now := time.Now()
 	limit := now.Add(-teamdir.ReplacedFileRetention)
 	items := []depot.ShelfItem{
-		{Name: "plugins/probe-acme/old.0", StoredAt: limit.Add(-time.Second)},
-		{Name: "plugins/probe-acme/pinned.0", StoredAt: limit.Add(-time.Second)},
+		{Name: "plugins/probe-acme/old.0", StoredAt: limit.Add(-time.Hour)},
+		{Name: "plugins/probe-acme/pinned.0", StoredAt: limit.Add(-time.Hour)},
+		{Name: "plugins/probe-acme/before-the-theft.0", StoredAt: limit.Add(-time.Minute)},
+		{Name: "plugins/probe-acme/before-the-theft.1", StoredAt: limit.Add(-time.Second)},
 		{Name: "plugins/probe-acme/recent.0", StoredAt: limit},
 	}
 	if got := prunableObjects(items, "plugins/probe-acme/pinned.", now); !slices.Equal(got, []string{items[0].Name}) {

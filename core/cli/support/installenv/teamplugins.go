@@ -3,6 +3,7 @@ package installenv
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin"
@@ -81,7 +82,7 @@ func (e *Env) OfferPluginSync(ctx context.Context, p *localstate.Plane, platform
 
 	_, err = e.SyncPlugins(ctx, p, missing, false)
 	if f := fault.Of(err); f != nil && f.Code != "not_confirmed" && ctx.Err() == nil {
-		e.Call.Notef("warning: %s", f.Msg)
+		e.Call.Notef("warning: %s", strings.TrimSuffix(f.Msg+"; "+f.Hint, "; "))
 	}
 	return ctx.Err()
 }
