@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"os"
 	"runtime"
 	"strings"
 	"testing"
@@ -26,6 +27,33 @@ func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
 			t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, old, release) })
 		}
 	})
+}
+
+// TestReleasedWorkstationKeepsPins lets the latest release remove the administrator who pinned a plugin, and then upgrades that
+// workstation.
+func TestReleasedWorkstationKeepsPins(t *testing.T) { // R40
+	t.Parallel()
+	w := newWorld(t)
+	old := w.withPrograms(released.Latest.Need(t).Bin)
+	mo := w.newComputer("mo")
+	use, _ := w.startDepot()
+	old.must("fleet", use...)
+	old.must("fleet", "team", "init", w.dir+"/team")
+	old.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--admin", "--invite", w.dir+"/mo.invite")
+	mo.must("fleet", "login", "--invite-file", w.dir+"/mo.invite")
+
+	const probe = `#!/bin/sh
+echo '{"schema":"fleet.plugin/v1","kind":"probe","name":"acme","version":"1.0.0","protocols":["fleet.probe.v1"]}'`
+	w.check(os.WriteFile(w.dir+"/fleet-probe-acme", []byte(probe), 0o600))
+	mo.must("fleet", "plugin", "install", "--team", w.dir+"/fleet-probe-acme")
+
+	old.must("fleet", "team", "rm", "mo")
+	if ignored := (&computer{world: old}).status().Ignored; len(ignored) > 0 {
+		t.Errorf("the release ignores %v", ignored)
+	}
+	if said := w.must("fleet", "plugin", "sync", "--yes"); !strings.Contains(said, "fleet-probe-acme 1.0.0 installed") {
+		t.Errorf("after the upgrade, sync printed %q, want the pinned plugin", said)
+	}
 }
 
 // changingTeam has the machine web and an image. Both keep the agent of `before`, unless it is too old.
