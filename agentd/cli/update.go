@@ -124,7 +124,7 @@ func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 
 // updateToBundle switches the agent to the version in b, in the same way as `agentd update`.
 func (e *enrollment) updateToBundle(ctx context.Context, b *enroll.Bundle) error {
-	if err := b.CopyToVersionDir(e.dirs.Data); err != nil {
+	if err := b.CopyForUpdate(e.dirs.Data); err != nil {
 		return err
 	}
 

@@ -128,6 +128,15 @@ func (b *Bundle) CopyToVersionDir(data string) error {
 	return nil
 }
 
+// CopyForUpdate is CopyToVersionDir for a version that the machine is about to verify with the bundle's keys. The machine may
+// have kept the same artifact with a colleague's signature, so it also stores the bundle's.
+func (b *Bundle) CopyForUpdate(data string) error {
+	if err := b.CopyToVersionDir(data); err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(artifact.VersionDir(data, b.ArtifactID), artifact.SignatureFile), b.signature, 0o644)
+}
+
 // Install stores the artifact and the signers. It points the `current` symlink at the artifact, unless the
 // symlink already leads to an intact version signed by one of these signers.
 func (b *Bundle) Install(data string, signers artifact.Signers) error {

@@ -228,6 +228,29 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 	}
 }
 
+func TestUpdateReplacesColleaguesSignatureOfSameArtifact(t *testing.T) { // R3
+	data := t.TempDir()
+	var ids []string
+	for range 2 { // each bundle has a new key
+		dir, signers := bundle(t)
+		b, err := OpenBundle(dir, signers)
+		if err == nil {
+			err = b.CopyForUpdate(data)
+		}
+		if err == nil {
+			_, err = OpenBundle(artifact.VersionDir(data, b.ArtifactID), signers)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, b.ArtifactID)
+	}
+
+	if ids[0] != ids[1] {
+		t.Errorf("the bundles have different artifacts: %v", ids)
+	}
+}
+
 // Enrolling keeps the current version, unless its files were altered or no trusted key signed it.
 func TestEnrollReplacesOnlyUntrustedVersion(t *testing.T) { // R3, R4
 	first, firstKey := bundle(t)
