@@ -367,7 +367,7 @@ func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*
 	return resp, nil
 }
 
-func requestJSON[T any](ctx context.Context, c *Client, method, path string) (v T, err error) {
+func (c *Client) requestJSON[T any](ctx context.Context, method, path string) (v T, err error) {
 	resp, err := c.do(ctx, method, path, nil)
 	if err != nil {
 		return v, err
@@ -379,14 +379,14 @@ func requestJSON[T any](ctx context.Context, c *Client, method, path string) (v 
 
 // Status returns the status of the plane.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	return requestJSON[Status](ctx, c, "GET", "/status")
+	return c.requestJSON[Status](ctx, "GET", "/status")
 }
 
 // PauseForMigration implements Service.
 func (c *Client) PauseForMigration(ctx context.Context, dsnFile string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	if _, err := requestJSON[struct{}](ctx, c, "POST", "/pause?dsn_file="+url.QueryEscape(dsnFile)); err != nil {
+	if _, err := c.requestJSON[struct{}](ctx, "POST", "/pause?dsn_file="+url.QueryEscape(dsnFile)); err != nil {
 		if fault.Of(err).ExitStatus == fault.Refused {
 			return err
 		}
@@ -398,18 +398,18 @@ func (c *Client) PauseForMigration(ctx context.Context, dsnFile string) error {
 
 // CheckStore verifies the store.
 func (c *Client) CheckStore(ctx context.Context) (StoreCheckReport, error) {
-	return requestJSON[StoreCheckReport](ctx, c, "POST", "/check")
+	return c.requestJSON[StoreCheckReport](ctx, "POST", "/check")
 }
 
 // InviteRecoveryOwner creates an invitation for an owner. See Service.
 func (c *Client) InviteRecoveryOwner(ctx context.Context, owner string, alone bool) (RecoveredOwner, error) {
-	return requestJSON[RecoveredOwner](ctx, c, "POST", "/recover-owner?owner="+url.QueryEscape(owner)+"&alone="+strconv.FormatBool(alone))
+	return c.requestJSON[RecoveredOwner](ctx, "POST", "/recover-owner?owner="+url.QueryEscape(owner)+"&alone="+strconv.FormatBool(alone))
 }
 
 // PruneAudit removes old entries of the audit log.
 func (c *Client) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (AuditPruned, error) {
 	q := url.Values{"first": {strconv.FormatUint(first, 10)}, "seq": {strconv.FormatUint(through.Seq, 10)}, "hash": {through.Hash}}
-	return requestJSON[AuditPruned](ctx, c, "POST", "/audit/prune?"+q.Encode())
+	return c.requestJSON[AuditPruned](ctx, "POST", "/audit/prune?"+q.Encode())
 }
 
 // Backup copies the store to w.

@@ -33,5 +33,5 @@ func (m MachineSample) String() string {
 
 // MachinesBehindOnRoots implements Maintenance.
 func (c *Client) MachinesBehindOnRoots(ctx context.Context) (MachineSample, error) {
-	return requestJSON[MachineSample](ctx, c, "GET", "/behind-on-roots")
+	return c.requestJSON[MachineSample](ctx, "GET", "/behind-on-roots")
 }

@@ -132,7 +132,7 @@ func (c *Client) fetchAuditPage(ctx context.Context, f AuditFilter, limit time.D
 	defer cancel()
 
 	memory := 0
-	err = fetchRows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
+	err = c.fetchRows(ctx, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
 		if len(p.entries) == auditPageSize {
 			return fault.New(fault.Failure, "audit_broken", "the plane sent more than the %d audit entries that fleet asked for", auditPageSize)
 		}
@@ -150,5 +150,5 @@ func (c *Client) fetchAuditPage(ctx context.Context, f AuditFilter, limit time.D
 
 // AuditHead returns the sequence number and hash of the last audit entry.
 func (c *Client) AuditHead(ctx context.Context) (wire.AuditHead, error) {
-	return request[wire.AuditHead](ctx, c, "GET", wire.PathAuditHead, nil)
+	return c.request[wire.AuditHead](ctx, "GET", wire.PathAuditHead, nil)
 }

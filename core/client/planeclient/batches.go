@@ -35,7 +35,7 @@ func (c *Client) AgentSupport(ctx context.Context, machines []string) (map[strin
 	}
 
 	for part := range slices.Chunk(machines, wire.MaxOrderSupportMachines) {
-		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{MachineIDs: part})
+		answer, err := c.request[wire.OrderSupport](ctx, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{MachineIDs: part})
 		if err != nil {
 			return nil, err
 		}
@@ -58,9 +58,9 @@ func (c *Client) AgentSupport(ctx context.Context, machines []string) (map[strin
 // SubmitBatch sends one part of a batch, and returns one result for each of its orders. It retries once if no answer
 // arrives, which is safe because the plane recognizes the orders by their IDs.
 func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unverified[[]wire.OrderResult], error) {
-	answer, err := request[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
+	answer, err := c.request[wire.BatchSubmitted](ctx, "POST", wire.PathBatches, s)
 	if err != nil && fault.Of(err).Code == codeUnreachable && ctx.Err() == nil {
-		answer, err = request[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
+		answer, err = c.request[wire.BatchSubmitted](ctx, "POST", wire.PathBatches, s)
 	}
 	if err != nil {
 		return Unverified[[]wire.OrderResult]{}, err
@@ -71,7 +71,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 
 // SubmitOrderStops sends at most wire.MaxOrdersPerRequest stops, and returns one result for each.
 func (c *Client) SubmitOrderStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
-	answer, err := request[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
+	answer, err := c.request[wire.StopsSubmitted](ctx, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
 	if err != nil {
 		return Unverified[[]wire.OrderResult]{}, err
 	}
@@ -127,13 +127,13 @@ func (c *Client) BatchesWithID(ctx context.Context, id string) ([]wire.Batch, er
 	if id != "" {
 		path += "?" + url.Values{"id": {id}}.Encode()
 	}
-	answer, err := request[wire.Batches](ctx, c, "GET", path, nil)
+	answer, err := c.request[wire.Batches](ctx, "GET", path, nil)
 	return answer.Batches, err
 }
 
 // Batch returns one batch.
 func (c *Client) Batch(ctx context.Context, submitter, id string) (wire.Batch, error) {
-	return request[wire.Batch](ctx, c, "GET", batchPath(submitter, id), nil)
+	return c.request[wire.Batch](ctx, "GET", batchPath(submitter, id), nil)
 }
 
 // LookUpBatches is Batch for many names at once. The result has nil for a batch that the plane lacks.
@@ -167,5 +167,5 @@ func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map
 
 // CancelBatch cancels the waiting orders of a batch.
 func (c *Client) CancelBatch(ctx context.Context, submitter, id string) (wire.BatchCancelAnswer, error) {
-	return request[wire.BatchCancelAnswer](ctx, c, "POST", batchPath(submitter, id)+"/cancel", struct{}{})
+	return c.request[wire.BatchCancelAnswer](ctx, "POST", batchPath(submitter, id)+"/cancel", struct{}{})
 }

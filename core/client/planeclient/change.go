@@ -92,7 +92,7 @@ func (c *Client) signAccessChange(ctx context.Context, what wire.AccessChange, p
 }
 
 // requestSigned is like doSigningIfRequired, but returns the response as a T.
-func requestSigned[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
+func (c *Client) requestSigned[T any](ctx context.Context, method, path string, in any) (answer T, err error) {
 	err = c.doSigningIfRequired(ctx, method, path, in, &answer)
 	return answer, err
 }

@@ -225,7 +225,7 @@ func (c *Client) decode(ctx context.Context, resp *http.Response, limit int, out
 func drainBody(body io.Reader) { io.CopyN(io.Discard, body, 64) }
 
 // request is like do, but returns the response as a T.
-func request[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
+func (c *Client) request[T any](ctx context.Context, method, path string, in any) (answer T, err error) {
 	err = c.do(ctx, method, path, in, &answer)
 	return answer, err
 }
@@ -500,5 +500,5 @@ func (c *Client) refusalError(resp *http.Response, d wire.ErrorDetail) error {
 
 // Version returns the version of the plane. It needs no token.
 func (c *Client) Version(ctx context.Context) (wire.Version, error) {
-	return request[wire.Version](ctx, c, "GET", wire.PathVersion, nil)
+	return c.request[wire.Version](ctx, "GET", wire.PathVersion, nil)
 }

@@ -74,7 +74,7 @@ func TestConnectionStaysOpenAfterList(t *testing.T) {
 	defer c.Close()
 
 	for range 2 {
-		if err := fetchRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error {
+		if err := c.fetchRows(t.Context(), wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error {
 			read <- struct{}{}
 			return nil
 		}); err != nil {

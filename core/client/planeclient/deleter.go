@@ -66,7 +66,7 @@ func (d *BatchDeleter) send(ctx context.Context, group *deleteBatch) {
 
 	if group.err = ctx.Err(); group.err == nil {
 		// An interrupt does not cancel the request, so that fleet can still report which machines were deleted.
-		group.answer, group.err = request[wire.Deletions](context.WithoutCancel(ctx),
-			d.client, "POST", wire.PathDeletions, wire.DeletionsRequest{MachineIDs: group.ids})
+		group.answer, group.err = d.client.request[wire.Deletions](context.WithoutCancel(ctx),
+			"POST", wire.PathDeletions, wire.DeletionsRequest{MachineIDs: group.ids})
 	}
 }

@@ -67,17 +67,17 @@ func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.Enrol
 
 // EnrollmentByCode returns the enrollment request with this code.
 func (c *Client) EnrollmentByCode(ctx context.Context, code string) (wire.Enrollment, error) {
-	return request[wire.Enrollment](ctx, c, "POST", wire.PathEnrollmentLook, wire.CodeRequest{Code: code})
+	return c.request[wire.Enrollment](ctx, "POST", wire.PathEnrollmentLook, wire.CodeRequest{Code: code})
 }
 
 // ApproveEnrollment admits the machine whose enrollment request has this code.
 func (c *Client) ApproveEnrollment(ctx context.Context, r wire.CodeRequest) (wire.Enrolled, error) {
-	return request[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentApprove, r)
+	return c.request[wire.Enrolled](ctx, "POST", wire.PathEnrollmentApprove, r)
 }
 
 // DenyEnrollment refuses the enrollment request with this code.
 func (c *Client) DenyEnrollment(ctx context.Context, code string) (wire.Enrolled, error) {
-	return request[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentDeny, wire.CodeRequest{Code: code})
+	return c.request[wire.Enrolled](ctx, "POST", wire.PathEnrollmentDeny, wire.CodeRequest{Code: code})
 }
 
 // RequestImageEnrollment asks for approval as a copy of an image, and returns the decision so far. `credential` is the secret that an
@@ -98,5 +98,5 @@ func (c *Client) PendingImageRequests(ctx context.Context) (a wire.ImageRequests
 
 // ReadmissionRequests returns the requests of machines that ask for their former IDs. The plane has not verified them.
 func (c *Client) ReadmissionRequests(ctx context.Context) (wire.Readmissions, error) {
-	return request[wire.Readmissions](ctx, c, "GET", wire.PathReadmissions, nil)
+	return c.request[wire.Readmissions](ctx, "GET", wire.PathReadmissions, nil)
 }

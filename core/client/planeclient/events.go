@@ -27,7 +27,7 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 	memory := 0
 	for isFirst := true; isFirst || len(ids) > 0; isFirst = false {
 		asked := ids[:min(len(ids), wire.MaxPageSize)]
-		page, err := request[wire.Events](ctx, c, "POST", wire.PathEvents, wire.EventsRequest{MachineIDs: asked, Since: wire.Time{Time: since}})
+		page, err := c.request[wire.Events](ctx, "POST", wire.PathEvents, wire.EventsRequest{MachineIDs: asked, Since: wire.Time{Time: since}})
 		switch {
 		case err != nil:
 			return all, err
@@ -71,7 +71,7 @@ func (c *Client) DeletedMachines(ctx context.Context) (all []wire.FormerMachine,
 	const maxPages = 100 // far more than a plane keeps
 	after := ""
 	for range maxPages {
-		page, err := request[wire.DeletedMachines](ctx, c, "GET", wire.PathDeletedMachines+"?after="+url.QueryEscape(after), nil)
+		page, err := c.request[wire.DeletedMachines](ctx, "GET", wire.PathDeletedMachines+"?after="+url.QueryEscape(after), nil)
 		all = append(all, page.Machines...)
 		if err != nil || !page.HasMore || len(page.Machines) == 0 {
 			return all, err

@@ -9,7 +9,7 @@ import (
 
 // JoinTokens lists the images and admissions that have a join token.
 func (c *Client) JoinTokens(ctx context.Context) (wire.JoinTokens, error) {
-	return request[wire.JoinTokens](ctx, c, "GET", wire.PathJoinTokens, nil)
+	return c.request[wire.JoinTokens](ctx, "GET", wire.PathJoinTokens, nil)
 }
 
 // AddImageToken makes the plane accept the join token of a disk image.

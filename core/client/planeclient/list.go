@@ -193,7 +193,7 @@ func (c *Client) fetchMachinePage(ctx context.Context, f wire.MachineFilter, q u
 		*list = make([]wire.Machine, 0, wire.MaxPageSize)
 	}
 
-	p.err = fetchRows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
+	p.err = c.fetchRows(ctx, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
 		if !hasRequiredFields(&m) {
 			return c.incompleteResponseError()
 		}

@@ -10,7 +10,7 @@ import (
 
 // Challenge returns the nonce that is needed to sign a login or a change to access rights.
 func (c *Client) Challenge(ctx context.Context) (wire.ChallengeAnswer, error) {
-	return request[wire.ChallengeAnswer](ctx, c, "POST", wire.PathChallenge, nil)
+	return c.request[wire.ChallengeAnswer](ctx, "POST", wire.PathChallenge, nil)
 }
 
 // Login starts a login session with a signed challenge.
@@ -35,12 +35,12 @@ func (c *Client) Logout(ctx context.Context) error {
 
 // Whoami returns the authenticated caller: a person or an automation token.
 func (c *Client) Whoami(ctx context.Context) (wire.Whoami, error) {
-	return request[wire.Whoami](ctx, c, "GET", wire.PathWhoami, nil)
+	return c.request[wire.Whoami](ctx, "GET", wire.PathWhoami, nil)
 }
 
 // CreateSignInLink returns a single-use link that signs the person in to the plane's web pages.
 func (c *Client) CreateSignInLink(ctx context.Context) (wire.WebLink, error) {
-	l, err := request[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
+	l, err := c.request[wire.WebLink](ctx, "POST", wire.PathWebLinks, struct{}{})
 	if err == nil {
 		l.SignInURL = c.rebaseURL(l.SignInURL)
 		l.AltPagesURL, _ = wire.NormalizePlaneURL(l.AltPagesURL) // "" unless it is a valid URL

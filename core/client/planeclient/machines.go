@@ -16,7 +16,7 @@ func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 	if r.NeedsFreeName {
 		path += "?" + wire.QueryFreeName + "=true"
 	}
-	return request[wire.AdmitAnswer](ctx, c, "POST", path, r)
+	return c.request[wire.AdmitAnswer](ctx, "POST", path, r)
 }
 
 func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEscape(id) }
@@ -24,7 +24,7 @@ func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEs
 // requestMachine sends a request about one machine and returns the machine. It refuses a response about
 // another machine, because fleet could otherwise run the person's next command on that machine.
 func (c *Client) requestMachine(ctx context.Context, method, id, action string, in any) (wire.Machine, error) {
-	m, err := request[wire.Machine](ctx, c, method, machinePath(id)+action, in)
+	m, err := c.request[wire.Machine](ctx, method, machinePath(id)+action, in)
 	return m, c.checkMachineIDMatches(id, m.ID, err)
 }
 
@@ -82,7 +82,7 @@ func (c *Client) RequestLogUpload(ctx context.Context, id string, lines int) (wi
 
 // LastUploadedLog returns the machine's most recently uploaded log.
 func (c *Client) LastUploadedLog(ctx context.Context, id string) (wire.Log, error) {
-	log, err := request[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
+	log, err := c.request[wire.Log](ctx, "GET", machinePath(id)+"/log", nil)
 	return log, c.checkMachineIDMatches(id, log.MachineID, err)
 }
 
@@ -96,12 +96,12 @@ func (c *Client) RequestCredentialRotation(ctx context.Context, id string, older
 // Delete deletes a machine. The plane no longer accepts the machine's credential. The machine can
 // be admitted again.
 func (c *Client) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
-	a, err := request[wire.DeleteAnswer](ctx, c, "DELETE", machinePath(id), nil)
+	a, err := c.request[wire.DeleteAnswer](ctx, "DELETE", machinePath(id), nil)
 	return a, c.checkMachineIDMatches(id, a.Machine, err)
 }
 
 // TransferMachine changes a machine's owner.
 func (c *Client) TransferMachine(ctx context.Context, id string, r wire.TransferRequest) (wire.Machine, error) {
-	m, err := requestSigned[wire.Machine](ctx, c, "POST", machinePath(id)+"/transfer", r)
+	m, err := c.requestSigned[wire.Machine](ctx, "POST", machinePath(id)+"/transfer", r)
 	return m, c.checkMachineIDMatches(id, m.ID, err)
 }

@@ -45,7 +45,7 @@ func (c *Client) CancelOrderAsOutdated(ctx context.Context, machine, id string) 
 // requestOrder sends a request about one order. It refuses an answer about another order.
 func (c *Client) requestOrder(ctx context.Context, method, path string, in any, machine, id string) (Unverified[wire.OrderRecord], error) {
 	var none Unverified[wire.OrderRecord]
-	o, err := request[wire.OrderRecord](ctx, c, method, path, in)
+	o, err := c.request[wire.OrderRecord](ctx, method, path, in)
 	if err == nil && (o.Machine != machine || o.ID != id) {
 		return none, fault.New(fault.Unreachable, "not_a_plane",
 			"the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
@@ -111,7 +111,7 @@ func (c *Client) fetchOrdersPage(ctx context.Context, f wire.OrderFilter,
 	}
 
 	var head wire.Orders
-	err = fetchRows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
+	err = c.fetchRows(ctx, path, "orders", &head, func(o wire.OrderRecord, size int) error {
 		if err := c.checkRequiredFields(&o); err != nil {
 			return err
 		}
@@ -135,5 +135,5 @@ func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) (Unverified[[]w
 
 // DismissFailedOrders ends the attention that failed orders need, for everybody.
 func (c *Client) DismissFailedOrders(ctx context.Context, d wire.Dismissal) (wire.Dismissed, error) {
-	return request[wire.Dismissed](ctx, c, "POST", wire.PathOrderDismissals, d)
+	return c.request[wire.Dismissed](ctx, "POST", wire.PathOrderDismissals, d)
 }

@@ -8,7 +8,7 @@ import (
 
 // ClaimRestore lets a key log in to a restored plane as an owner. It needs no session.
 func (c *Client) ClaimRestore(ctx context.Context, claim wire.RestoreClaim) (wire.RestoreState, error) {
-	return request[wire.RestoreState](ctx, c, "POST", wire.PathRestore, claim)
+	return c.request[wire.RestoreState](ctx, "POST", wire.PathRestore, claim)
 }
 
 // EndRestore tells a restored plane that it is up to date.

@@ -27,16 +27,16 @@ const (
 // arrives, passing the approximate length of the element's JSON in bytes. All other fields are decoded into
 // `head`. The fields that hasRequiredFields() requires must precede the array. If the response is cut off, it returns
 // an error, but each() may already have been called.
-func fetchRows[T any](ctx context.Context, c *Client, path, field string, head any, each func(row T, size int) error) error {
+func (c *Client) fetchRows[T any](ctx context.Context, path, field string, head any, each func(row T, size int) error) error {
 	resp, err := c.sendWithRelogin(ctx, "GET", path, nil)
 	if err != nil {
 		return err
 	}
-	return readRows(ctx, c, resp, field, head, each)
+	return c.readRows(ctx, resp, field, head, each)
 }
 
 // readRows is like fetchRows, but reads from an existing response. It closes the body.
-func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field string, head any, each func(row T, size int) error) error {
+func (c *Client) readRows[T any](ctx context.Context, resp *http.Response, field string, head any, each func(row T, size int) error) error {
 	defer resp.Body.Close()
 	in := &rowReader{body: resp.Body}
 	in.Decoder = json.NewDecoder(in)

@@ -90,7 +90,7 @@ func TestListThatEndsEarlyIsCutOff(t *testing.T) {
 	c := client(t, nil)
 	for size := range len(body) + 1 {
 		resp := &http.Response{Body: io.NopCloser(strings.NewReader(body[:size]))}
-		err := readRows(t.Context(), c, resp, "machines", new(wire.Machines), func(wire.Machine, int) error { return nil })
+		err := c.readRows(t.Context(), resp, "machines", new(wire.Machines), func(wire.Machine, int) error { return nil })
 		if isWhole := size == len(body); isWhole != (err == nil) || (err != nil && !strings.Contains(err.Error(), "cut off")) {
 			t.Errorf("%s: got %v", body[:size], err)
 		}
@@ -103,7 +103,7 @@ func TestLongRowsAreRefused(t *testing.T) {
 		fmt.Fprintf(w, `{"schema":%q,"machines":[{"id":%q},{"id":"%s"}]}`, wire.SchemaMachines, oneID, strings.Repeat("x", 2*maxRowBytes))
 	})
 	n := 0
-	err := fetchRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
+	err := c.fetchRows(t.Context(), wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTooLarge || n != 1 {
 		t.Errorf("%d rows, %v", n, err)
 	}
@@ -142,7 +142,7 @@ func FuzzRows(f *testing.F) {
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(b)}}
 		var got []wire.Machine
 		var m wire.Machines
-		err := fetchRows(t.Context(), c, wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
+		err := c.fetchRows(t.Context(), wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
 		if err != nil {
 			return
 		}

@@ -9,15 +9,15 @@ import (
 
 // CreateToken creates an automation token.
 func (c *Client) CreateToken(ctx context.Context, r wire.TokenRequest) (wire.TokenCreated, error) {
-	return requestSigned[wire.TokenCreated](ctx, c, "POST", wire.PathTokens, r)
+	return c.requestSigned[wire.TokenCreated](ctx, "POST", wire.PathTokens, r)
 }
 
 // Tokens lists the automation tokens that the person is allowed to see.
 func (c *Client) Tokens(ctx context.Context) (wire.Tokens, error) {
-	return request[wire.Tokens](ctx, c, "GET", wire.PathTokens, nil)
+	return c.request[wire.Tokens](ctx, "GET", wire.PathTokens, nil)
 }
 
 // DeleteToken deletes an automation token.
 func (c *Client) DeleteToken(ctx context.Context, name string) (wire.TokenDeleted, error) {
-	return requestSigned[wire.TokenDeleted](ctx, c, "DELETE", wire.PathTokens+"/"+url.PathEscape(name), nil)
+	return c.requestSigned[wire.TokenDeleted](ctx, "DELETE", wire.PathTokens+"/"+url.PathEscape(name), nil)
 }
