@@ -185,7 +185,7 @@ func (a *Activation) startTrial(ctx context.Context, s *osservice.Service, renam
 	inst.SetSkippedVersion(ctx, a.TargetVersion)
 	err := inst.StartTrial(ctx, a.TargetVersion, inst.RequireIdle)
 	if HasCode(err, wire.CodeDeferred) {
-		inst.SetSkippedVersion(ctx, inst.DiskState.SkippedVersion)
+		inst.restoreSkippedVersion(ctx)
 		a.keepCurrentVersion(err)
 		return nil
 	}

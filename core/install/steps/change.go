@@ -74,7 +74,7 @@ func (c VersionChange) restartAndAwaitCheckIn(ctx context.Context, restartAgent 
 // the result of restart.
 func (c VersionChange) commitOrUndo(ctx context.Context, restartErr error) error {
 	if restartErr != nil && fault.Of(restartErr).Code == wire.CodeConflict { // agentd has refused, so nothing has changed
-		c.Inst.SetSkippedVersion(ctx, c.Inst.DiskState.SkippedVersion)
+		c.Inst.restoreSkippedVersion(ctx)
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", restartErr).
 			WithHint("try again when the order has finished; to find it, run fleet order ls --state running")
 	}
@@ -143,7 +143,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		if HasCode(err, "no_check") {
 			// The former version cannot complete a check-in either, so the new version may not be at fault. Allow
 			// automatic updates to try the new version again.
-			c.Inst.SetSkippedVersion(ctx, c.Inst.DiskState.SkippedVersion)
+			c.Inst.restoreSkippedVersion(ctx)
 		}
 
 		return false, c.FallbackVersion, nil
@@ -158,6 +158,11 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		return err
 	}
 	return c.Inst.withStoppedAgentHint(ctx, err)
+}
+
+// restoreSkippedVersion withdraws the exclusion of a target that was not at fault.
+func (inst *Installation) restoreSkippedVersion(ctx context.Context) {
+	inst.SetSkippedVersion(ctx, inst.DiskState.SkippedVersion)
 }
 
 // recentMachineTime returns a moment shortly before the present on the machine's clock, whose offset is known only roughly.
