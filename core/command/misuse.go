@@ -86,8 +86,8 @@ func argCountErrorMessage(args []string, c *Command) string {
 func requiredArgNames(usage string) (names []string) {
 	for word := range strings.FieldsSeq(usage) {
 		word = strings.TrimSuffix(word, "…")
-		if i := strings.LastIndexByte(word, ']'); i >= 0 {
-			word = word[i+1:] // skip the part in brackets, because it is optional
+		if _, required, found := strings.CutLast(word, "]"); found {
+			word = required // skip the part in brackets, because it is optional
 		}
 		if word == "|" || word == "--" || strings.HasPrefix(word, "-") {
 			break

@@ -142,9 +142,9 @@ func jumpOfProxyCommand(line string, hasOwnConfig bool) (jump string, hasOthers 
 
 	host := args.operands[0]
 	user := args.popOption("user")
-	if at := strings.LastIndex(host, "@"); at >= 0 {
-		user = cmp.Or(user, host[:at])
-		host = host[at+1:]
+	if account, name, found := strings.CutLast(host, "@"); found {
+		user = cmp.Or(user, account)
+		host = name
 	}
 
 	jump = formatSSHDestination(user, host, args.popOption("port"))

@@ -32,8 +32,8 @@ func parseReverse(word string) (reverseSpec, error) {
 	}
 
 	s := reverseSpec{remoteListenAddr: word, localTarget: word}
-	if colon := strings.LastIndexByte(word, ':'); colon >= 0 {
-		s = reverseSpec{remoteListenAddr: word[:colon], localTarget: word[colon+1:]}
+	if listen, target, found := strings.CutLast(word, ":"); found {
+		s = reverseSpec{remoteListenAddr: listen, localTarget: target}
 	}
 
 	if port, err := strconv.ParseUint(s.localTarget, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.localTarget, "/") {

@@ -14,9 +14,9 @@ const maxCorrectionStemLen = 64 - len(correctionSuffix) - 5
 
 // SplitCorrectionID returns the part of an ID that a batch shares with its corrections, and the number of the correction, or 0.
 func SplitCorrectionID(batch string) (stem string, number int) {
-	if at := strings.LastIndex(batch, correctionSuffix); at > 0 {
-		if n, err := strconv.ParseUint(batch[at+len(correctionSuffix):], 10, 16); err == nil {
-			batch, number = batch[:at], int(n)
+	if before, digits, found := strings.CutLast(batch, correctionSuffix); found && before != "" {
+		if n, err := strconv.ParseUint(digits, 10, 16); err == nil {
+			batch, number = before, int(n)
 		}
 	}
 	return batch[:min(len(batch), maxCorrectionStemLen)], number

@@ -12,12 +12,11 @@ const maxHostName = 253
 // SplitForwardTarget splits a forward's target of the form HOST:PORT. HOST is a name, an IPv4 address, or an IPv6 address in
 // brackets, which the result omits. It returns false for any other target, such as a port or the path of a socket.
 func SplitForwardTarget(target string) (host, port string, ok bool) {
-	colon := strings.LastIndexByte(target, ':')
-	if colon < 0 || colon > maxHostName {
+	host, port, found := strings.CutLast(target, ":")
+	if !found || len(host) > maxHostName {
 		return "", "", false
 	}
 
-	host, port = target[:colon], target[colon+1:]
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return "", "", false
 	}

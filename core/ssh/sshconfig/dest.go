@@ -44,8 +44,8 @@ func ParseDestination(s string) (Destination, error) {
 			}
 			rest = rest[i+1:]
 		}
-	} else if i := strings.LastIndexByte(s, '@'); i >= 0 {
-		d.User, rest = s[:i], s[i+1:]
+	} else if user, host, found := strings.CutLast(s, "@"); found {
+		d.User, rest = user, host
 		if d.User == "" {
 			return bad("the user before @ is empty")
 		}

@@ -59,8 +59,8 @@ func StdoutOrError(r *Result, err error) ([]byte, error) {
 // of standard error.
 func (r *Result) Err() error {
 	text := strings.TrimSpace(r.StderrTail)
-	if i := strings.LastIndexByte(text, '\n'); i >= 0 {
-		text = strings.TrimSpace(text[i+1:])
+	if _, lastLine, found := strings.CutLast(text, "\n"); found {
+		text = strings.TrimSpace(lastLine)
 	}
 	if text == "" {
 		text = "exit status " + strconv.Itoa(r.ExitCode)

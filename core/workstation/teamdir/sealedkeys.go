@@ -31,8 +31,8 @@ func sealedKeyFiles(dir string) map[string][]string {
 	files := map[string][]string{}
 	found, _ := listFileNames(dir, KeysDir) // on an error the keys count as missing, and fleet reports that
 	for _, name := range found {
-		if i := strings.LastIndex(name, "-"); i >= 0 {
-			files[name[:i]] = append(files[name[:i]], filepath.Join(KeysDir, name))
+		if stem, _, found := strings.CutLast(name, "-"); found {
+			files[stem] = append(files[stem], filepath.Join(KeysDir, name))
 		}
 	}
 	return files
