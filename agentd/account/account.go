@@ -153,7 +153,11 @@ func (a Account) SessionEnviron(getenv func(string) string) []string {
 // private temporary directory is not usable, because systemd removes it when the service stops.
 func isUsableTempDir(dir string) bool {
 	st, err := os.Stat(dir)
-	return err == nil && st.IsDir() && st.Mode().Perm()&0o200 != 0 && !strings.Contains(dir, "systemd-private-")
+	if err != nil || !st.IsDir() {
+		return false
+	}
+	isWritable := st.Mode().Perm()&0o200 != 0
+	return isWritable && !strings.Contains(dir, "systemd-private-")
 }
 
 func isOwnedBy(path string, uid int) bool {

@@ -20,7 +20,7 @@ func (a *Agent) lockDataDir(ctx context.Context) (func(), error) {
 	deadline := time.Now().Add(8 * time.Second)
 	path := filepath.Join(a.Dirs.Data, agentpath.LockFile)
 	f, err := openLock(path)
-	for (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && time.Now().Before(deadline) {
+	for isOutOfDescriptors(err) && time.Now().Before(deadline) {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -51,6 +51,10 @@ func (a *Agent) lockDataDir(ctx context.Context) (func(), error) {
 	a.dataDirLock = f
 	a.lockedDataDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused
 	return func() { f.Close(); a.lockedDataDir.Close() }, nil
+}
+
+func isOutOfDescriptors(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
 // ErrAlreadyRunning means that another agentd uses the data directory.

@@ -50,13 +50,18 @@ func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 func (a *Agent) repairJournalIfChanged() {
 	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrderJournalFile))
 	was := a.lastIntactJournalStat
-	if err == nil && was != nil && now.Size() == was.Size() && now.ModTime().Equal(was.ModTime()) {
+	if err == nil && looksUnchanged(was, now) {
 		return
 	}
 	a.lastIntactJournalStat = nil
 	if a.repairJournal() {
 		a.lastIntactJournalStat = now
 	}
+}
+
+// looksUnchanged reports whether a file has the same size and time as before. If was is nil, it reports false.
+func looksUnchanged(was, now os.FileInfo) bool {
+	return was != nil && now.Size() == was.Size() && now.ModTime().Equal(was.ModTime())
 }
 
 // repairJournal writes the journal again if its file is damaged, and reports whether the file is intact afterwards. It

@@ -57,7 +57,9 @@ func (a *Agent) VerifyReachable(ctx context.Context, to wire.ReachabilityRequest
 
 	r := a.orderRunner.Load()
 	paused := r != nil && !r.ReportNow(ctx)
-	if last := loop.LastResult(); paused || (last != nil && !last.OK) {
+	last := loop.LastResult()
+	lastCheckInFailed := last != nil && !last.OK
+	if paused || lastCheckInFailed {
 		a.checkInSoon() // the way is open again, but failed check-ins have made the delay long
 	}
 

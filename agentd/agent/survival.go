@@ -84,6 +84,7 @@ func (a *Agent) wouldStayDownAfterReboot() bool {
 func staysDownAfterReboot(blockers []wire.Blocker, needs []string, startedUnattended bool) bool {
 	has := func(code string) bool { return wire.FindBlocker(blockers, code) != nil }
 	// KillUserProcesses also causes login_bound_service, but it spares an agent that starts at boot.
-	onlyLoginStarts := has(wire.CodeLingerDisabled) || (has(wire.CodeLoginBound) && slices.Contains(needs, needLogin))
-	return onlyLoginStarts || (has(wire.CodeNotAtBoot) && !startedUnattended)
+	boundToLogin := has(wire.CodeLoginBound) && slices.Contains(needs, needLogin)
+	nothingStartsAtBoot := has(wire.CodeNotAtBoot) && !startedUnattended
+	return has(wire.CodeLingerDisabled) || boundToLogin || nothingStartsAtBoot
 }

@@ -148,9 +148,12 @@ func sendFile(w http.ResponseWriter, r *http.Request, c *fileRequest, f *files.F
 
 	sum := sha256.New()
 	sent, err := io.CopyBuffer(io.MultiWriter(deadlineWriter{w, c}, sum), content, make([]byte, pieceSize))
+	sentIsCurrent := func() bool {
+		return f.CheckUnchanged(file, i) == nil || files.WasOnlyAppended(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))
+	}
 	state := wire.CodeChanged
 	// Fewer bytes than expected are no error, because sysfs files can be shorter than their reported size.
-	if err == nil && (f.CheckUnchanged(file, i) == nil || files.WasOnlyAppended(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
+	if err == nil && sentIsCurrent() {
 		state = wire.FileUnchanged
 	}
 

@@ -96,7 +96,8 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			req.Workspace = scope
 		}
 		in, err := s.Sessions.WorkspaceOf(req.ID)
-		if req.Workspace != scope || (err == nil && in != scope) {
+		existsElsewhere := err == nil && in != scope
+		if req.Workspace != scope || existsElsewhere {
 			return outOfScopeError(scope)
 		}
 	}

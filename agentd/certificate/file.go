@@ -101,7 +101,10 @@ var errDamaged = errors.New("the file is damaged")
 // decode reads a file. Its errors never quote the content, which includes a private key.
 func decode(b []byte) (*KeyPair, error) {
 	var f keyFile
-	if json.Unmarshal(b, &f) != nil || f.Schema != fileSchema || f.computeSum() != f.Sum || !wire.IsMachineID(f.MachineID) {
+	if json.Unmarshal(b, &f) != nil {
+		return nil, errDamaged
+	}
+	if f.Schema != fileSchema || f.computeSum() != f.Sum || !wire.IsMachineID(f.MachineID) {
 		return nil, errDamaged
 	}
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -139,7 +140,11 @@ func (s *Store) EarlierKeys() (keys []*KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, i := range []slot{previous, lasting} {
-		if h := s.keyPairIfOwn(i); h != nil && !h.HasSameKey(s.keyPairIfOwn(current)) && (len(keys) == 0 || !h.HasSameKey(keys[0])) {
+		h := s.keyPairIfOwn(i)
+		if h == nil || h.HasSameKey(s.keyPairIfOwn(current)) {
+			continue
+		}
+		if !slices.ContainsFunc(keys, h.HasSameKey) {
 			keys = append(keys, h)
 		}
 	}

@@ -151,7 +151,9 @@ func (l *Loop) recordClockOffset(at, now time.Time, took time.Duration) {
 
 	// Rate-limit the OnClockOffsetChange callback to one call per minSkewInterval. A skipped call leaves lastNotifiedOffset
 	// unchanged, so the next check-in tries again.
-	if since := elapsed - l.elapsedAtOffsetNotice; l.lastNotifiedOffset == 0 || l.clockWasSet || since < 0 || since >= minSkewInterval {
+	since := elapsed - l.elapsedAtOffsetNotice
+	notifiedRecently := l.lastNotifiedOffset != 0 && since >= 0 && since < minSkewInterval
+	if l.clockWasSet || !notifiedRecently {
 		l.lastNotifiedOffset, l.elapsedAtOffsetNotice, l.clockWasSet = off, elapsed, false
 		l.OnClockOffsetChange()
 	}
@@ -189,6 +191,9 @@ func isRevokedError(err error, machine string) bool {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
 		return slices.ContainsFunc(many.Unwrap(), func(err error) bool { return isRevokedError(err, machine) })
 	}
-	var r *plane.Refusal
-	return errors.As(err, &r) && r.Code == wire.CodeRevoked && machine != "" && r.RevokedMachineID == machine
+	r, ok := errors.AsType[*plane.Refusal](err)
+	if !ok || r.Code != wire.CodeRevoked {
+		return false
+	}
+	return machine != "" && r.RevokedMachineID == machine
 }

@@ -133,7 +133,10 @@ func (l *Loop) renewCertificateFor(ctx context.Context, client PlaneClient, h *c
 
 	l.Log.Info("certificate renewed")
 	n := r.Certs.KeyToPresent()
-	return n != nil && (!usable || n.MTLSListenerURL != url), nil
+	if n == nil {
+		return false, nil
+	}
+	return !usable || n.MTLSListenerURL != url, nil
 }
 
 var errNoCertifier = errors.New("this client does not support certificate requests")

@@ -21,10 +21,12 @@ const (
 
 // countUnanswered counts check-ins that the plane did not answer. Any answer, even a refusal, resets the count.
 func (l *Loop) countUnanswered(err error) {
-	var r *plane.Refusal
+	r, isRefusal := errors.AsType[*plane.Refusal](err)
+	planeRefused := isRefusal && r.Code != ""
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err == nil || (errors.As(err, &r) && r.Code != "") {
+	if err == nil || planeRefused {
 		l.unansweredCount = 0
 		return
 	}
@@ -65,7 +67,8 @@ func (l *Loop) applyPlaneStatements(ctx context.Context, client PlaneClient) {
 	default:
 		moved, err = l.Credentials.ApplyWantedStatement(ctx, f, cred, want, l.testNewPlane)
 	}
-	if err != nil && ctx.Err() == nil && !seekStatement && !askPrevious {
+	wasSearching := seekStatement || askPrevious
+	if err != nil && ctx.Err() == nil && !wasSearching {
 		l.Log.Warn("cannot apply a signed statement", "error", err)
 	}
 
@@ -134,8 +137,11 @@ func (l *Loop) testNewPlane(ctx context.Context, p credential.PlaneConfig, m *wi
 // isCredentialRefusal reports whether err is a plane's refusal of a credential. Other refusals, such as that of a busy
 // plane or of a foreign server, are no reason to present another one.
 func isCredentialRefusal(err error) bool {
-	var r *plane.Refusal
-	return errors.As(err, &r) && (r.Code == wire.CodeUnauthorized || r.Code == wire.CodeBehind || r.Code == wire.CodeRevoked)
+	r, ok := errors.AsType[*plane.Refusal](err)
+	if !ok {
+		return false
+	}
+	return r.Code == wire.CodeUnauthorized || r.Code == wire.CodeBehind || r.Code == wire.CodeRevoked
 }
 
 // testPlaneWithCredential makes the request of testNewPlane with one credential.

@@ -254,7 +254,10 @@ func (l *Loop) recordAcceptedAuth(a checkInAuth, generation int64, now time.Time
 // interval. The usual cause of a refusal is a lost answer, and then the next candidate works.
 func (l *Loop) advanceAuthChoice(a checkInAuth) (soon bool) {
 	r := l.MutualTLS
-	if r == nil || (r.Certs.KeyToPresent() == nil && len(r.Certs.EarlierKeys()) == 0) {
+	if r == nil {
+		return false
+	}
+	if r.Certs.KeyToPresent() == nil && len(r.Certs.EarlierKeys()) == 0 {
 		return false
 	}
 
@@ -269,7 +272,13 @@ func (l *Loop) advanceAuthChoice(a checkInAuth) (soon bool) {
 	r.acceptedAuth, r.switchingToBearer, r.certRequestRefused = nil, false, false
 	// A plane restored from an older backup may know only one of this machine's earlier keys. If the plane has
 	// refused all current credentials, request a certificate for an earlier key.
-	if a.keyPair == nil && (r.Certs.KeyToPresent() == nil || (r.consecutiveRefusals > 2 && len(r.Certs.EarlierKeys()) > 0)) {
+	hasOnlyEarlierKeysLeft := func() bool {
+		if r.Certs.KeyToPresent() == nil {
+			return true
+		}
+		return r.consecutiveRefusals > 2 && len(r.Certs.EarlierKeys()) > 0
+	}
+	if a.keyPair == nil && hasOnlyEarlierKeysLeft() {
 		r.mustRenew, r.renewEarlierKey = true, true
 	}
 
@@ -325,7 +334,8 @@ func (l *Loop) handleMTLSFailure(a checkInAuth, err error, now time.Time) time.D
 	// includes the current URL and any request to switch to a bearer token. Back off, since this does not help if it is merely down.
 	r.unansweredCount++
 	isPowerOfTwo := r.unansweredCount&(r.unansweredCount-1) == 0
-	if r.unansweredCount > 1 && (isPowerOfTwo || r.unansweredCount%maxUnansweredPerRenewal == 0) {
+	backoffElapsed := isPowerOfTwo || r.unansweredCount%maxUnansweredPerRenewal == 0
+	if r.unansweredCount > 1 && backoffElapsed {
 		l.mu.Lock()
 		r.listenerUnreachable = true
 		l.mu.Unlock()
@@ -437,7 +447,11 @@ func (l *Loop) rotateAfterMTLSCheckIn(
 		}
 	}
 
-	if req.RotateRequestedAt == nil || (req.RotateToKind != wire.KindBearer && req.RotateRequestedAt.Equal(keyPair.RotationRequestedAt)) {
+	isPending := req.RotateRequestedAt != nil
+	if isPending && req.RotateToKind != wire.KindBearer {
+		isPending = !req.RotateRequestedAt.Equal(keyPair.RotationRequestedAt) // or else this key already fulfills the request
+	}
+	if !isPending {
 		// If a rotation of the bearer token was started earlier, complete it now.
 		if moved, err = l.Credentials.AdvanceRotation(ctx, mutual, nil); err != nil {
 			return false, err

@@ -63,7 +63,8 @@ func (p *pacer) delayAfterSuccess(a *wire.CheckAnswer, lab bool) time.Duration {
 
 	// If CheckInSoon cut a random wait short, choose a random wait again. Machines that boot together finish their
 	// probes and call CheckInSoon at the same time, so their check-ins are still in step.
-	p.lastDelayWasRandom = p.consecutiveFailures > 0 || grown || (p.lastDelayWasRandom && p.waitWasCutShort)
+	mayStillBeInStep := p.lastDelayWasRandom && p.waitWasCutShort
+	p.lastDelayWasRandom = p.consecutiveFailures > 0 || grown || mayStillBeInStep
 	p.consecutiveFailures, p.waitWasCutShort, p.lastReceivedInterval = 0, false, p.interval
 	if p.lastDelayWasRandom {
 		return p.randomBetween(p.minInterval, p.minInterval+p.interval)

@@ -47,7 +47,9 @@ func (l *Loop) askForReadmission(ctx context.Context, client PlaneClient) {
 	via, ok := client.(Readmitter)
 	p, _ := l.Credentials.PlaneAndGate()
 	candidates := l.Credentials.CredentialsToTry()
-	if !ok || l.SignReadmission == nil || p == nil || len(candidates) == 0 {
+	canAsk := ok && l.SignReadmission != nil
+	wasAdmitted := p != nil && len(candidates) > 0
+	if !canAsk || !wasAdmitted {
 		return
 	}
 	if l.Credentials.Status().Revoked { // the machine remembers its deletion, even if the plane does not

@@ -130,7 +130,8 @@ func (l *Loop) runFollowUpWorker(ctx context.Context) {
 		now, off := l.Credentials.Status(), l.ClockProblem()
 		statusChanged := now.State != state.State || now.WriteProblem != state.WriteProblem || now.StatementRejection != state.StatementRejection
 		clockChanged := (off == "") != (problem == "")
-		if l.OnBlockerChange != nil && (statusChanged || clockChanged) {
+		blockersChanged := statusChanged || clockChanged
+		if blockersChanged && l.OnBlockerChange != nil {
 			l.OnBlockerChange()
 		}
 		state, problem = now, off

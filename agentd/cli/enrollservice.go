@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"path/filepath"
 	"slices"
@@ -34,10 +33,14 @@ func (e *enrollment) isRegistered() bool {
 func (e *enrollment) checkServiceManager(ctx context.Context, b *enroll.Bundle) error {
 	chosen, err := e.runServiceAction(ctx, artifact.VersionDir(e.dirs.Data, b.ArtifactID), e.opts.serviceManager, "check-manager")
 	if f := fault.Of(err); f != nil {
-		return cmp.Or(ctx.Err(), error(fault.New(fault.Refused, "service_manager", "%s", f.Msg).WithHint("%s", f.Hint)))
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return fault.New(fault.Refused, "service_manager", "%s", f.Msg).WithHint("%s", f.Hint)
 	}
 
-	if !e.isRegistered() && e.globals.runtimeDir == "" && strings.HasPrefix(e.dirs.Runtime, "/run/user/") && chosen.Manager != "systemd" {
+	defaultsToRunUser := e.globals.runtimeDir == "" && strings.HasPrefix(e.dirs.Runtime, "/run/user/")
+	if !e.isRegistered() && defaultsToRunUser && chosen.Manager != "systemd" {
 		e.dirs = e.dirs.WithRuntimeOutsideRunUser(e.account.UID)
 	}
 	return nil
@@ -55,7 +58,8 @@ func (e *enrollment) startBestVersion(ctx context.Context, b *enroll.Bundle, run
 
 	// Bundle.Install has switched the symlink if the running version was altered or is no longer trusted.
 	isCurrent := sameFile(filepath.Join(e.dirs.Data, agentpath.CurrentLink), artifact.VersionDir(e.dirs.Data, b.ArtifactID))
-	replacesRunning := isCurrent && runningID != "" && runningID != b.ArtifactID && e.resultDoc.UpdatedToVersion == ""
+	runsOtherVersion := runningID != "" && runningID != b.ArtifactID
+	replacesRunning := isCurrent && runsOtherVersion && e.resultDoc.UpdatedToVersion == ""
 	if isNewer || (replacesRunning && e.isRegistered()) {
 		if err := e.updateToBundle(ctx, b); err != nil {
 			return err

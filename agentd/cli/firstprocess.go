@@ -43,7 +43,10 @@ func runAsInit() error {
 func reapChildren(agent int) (status syscall.WaitStatus, exited bool) {
 	for {
 		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
-		if err != syscall.EINTR && (pid <= 0 || pid == agent) {
+		if err == syscall.EINTR {
+			continue
+		}
+		if pid <= 0 || pid == agent {
 			return status, pid == agent
 		}
 	}

@@ -32,7 +32,8 @@ func yieldIfOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	}
 
 	// systemd would restart the agent even after exit code 0, so stop the unit. This affects only this host.
-	if rec != nil && len(rec.StopCommand) > 0 && rec.StopCommand[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {
+	isSystemdUnit := rec != nil && len(rec.StopCommand) > 0 && rec.StopCommand[0] == "systemctl"
+	if isSystemdUnit && c.Getenv("NOTIFY_SOCKET") != "" {
 		// Wait for systemd's SIGTERM. If agentd exited before the signal, systemd would mark the unit as failed.
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 		defer stop()

@@ -46,7 +46,10 @@ func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 		doc.NextURL = cmp.Or(next.URLWithoutCredentials(), proxy.Off)
 	}
 
-	return c.PrintResult(doc, cmp.Or(err, nextErr), func() error {
+	if err == nil {
+		err = nextErr
+	}
+	return c.PrintResult(doc, err, func() error {
 		_, err := c.Stdout.Println(doc.Describe())
 		return err
 	})

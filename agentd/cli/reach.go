@@ -27,7 +27,8 @@ func reachCommand() *command.Command {
 				lag, malformed = time.ParseDuration(args[3])
 			}
 
-			if malformed != nil || (len(args) != 1 && len(args) != 4) {
+			hasRightCount := len(args) == 1 || len(args) == 4
+			if malformed != nil || !hasRightCount {
 				return fault.Usage
 			}
 

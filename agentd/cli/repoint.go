@@ -47,7 +47,10 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	source := proxy.SettingSource{DataDir: d.Data, ServiceEnvSetting: proxy.FromEnv(c.Getenv)}
 	via := source.Current()
 	// The stored values come last, so that a plane that is just starting does not make them look wrong.
-	if !canReachPlane(ctx, given, via) || (stored != nil && canReachPlane(ctx, *stored, via)) {
+	if !canReachPlane(ctx, given, via) {
+		return nil
+	}
+	if stored != nil && canReachPlane(ctx, *stored, via) {
 		return nil
 	}
 

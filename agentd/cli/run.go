@@ -88,7 +88,8 @@ func runAgent(ctx context.Context, c *command.Call, opts runOptions, version str
 		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
 
-	if l := stopfile.StopLatch(d); l.IsSet() && !l.Temporary() && (rec == nil || !rec.StayIdleWhenStopped) {
+	staysIdle := rec != nil && rec.StayIdleWhenStopped
+	if l := stopfile.StopLatch(d); l.IsSet() && !l.Temporary() && !staysIdle {
 		c.Notef("agentd: a user stopped this agent; run `agentd start` to start it again")
 		return nil
 	}

@@ -147,7 +147,10 @@ func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d ag
 	if err == nil && len(missing) > 0 {
 		err = fault.New(fault.NotFound, "no_signer", "not a signer of this machine: %s", strings.Join(missing, ", "))
 	}
-	return cmp.Or(err, errIfRemovalTemporary(ctx, d))
+	if err != nil {
+		return err
+	}
+	return errIfRemovalTemporary(ctx, d)
 }
 
 // logAndReportSigners is for fleet install, which writes the files itself.

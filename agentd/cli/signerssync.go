@@ -77,7 +77,10 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 			WithHint("update your copy of the team directory, and resolve any fork with fleet team merge; to replace the machine's team, run: fleet team sync --take-over")
 	}
 
-	return cmp.Or(err, errIfRemovalTemporary(ctx, d))
+	if err != nil {
+		return err
+	}
+	return errIfRemovalTemporary(ctx, d)
 }
 
 // signersValidFor leaves out the keys that are limited to other machines than the one with this audience and key, which can

@@ -61,7 +61,9 @@ func stopAgent(ctx context.Context, c *command.Call, d agentpath.Dirs, version s
 	// An agent that has just started may not answer requests yet. It will still find the latch and exit, so
 	// wait even if the request failed.
 	rec, _ := installation.ReadServiceRecord(d.Data)
-	if (rec == nil || !rec.StayIdleWhenStopped) && !stopfile.StopLatch(d).Temporary() && !awaitAgentExit(ctx, d.Data, exitTimeout) {
+	staysIdle := rec != nil && rec.StayIdleWhenStopped
+	willExit := !staysIdle && !stopfile.StopLatch(d).Temporary()
+	if willExit && !awaitAgentExit(ctx, d.Data, exitTimeout) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent has not exited yet; once it exits, it will stay stopped")
 	}
 

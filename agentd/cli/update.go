@@ -107,7 +107,8 @@ func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error 
 func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 	has := e.installedContents()
 	loss := has.CheckPluginsKept(artifact.ReadContents(b.Dir), "", artifact.AllowedPluginLosses{})
-	better := loss != nil || (len(has.Plugins) > 0 && artifact.IsNewerVersion(has.AgentVersion, b.Version()))
+	isNewerInstallation := len(has.Plugins) > 0 && artifact.IsNewerVersion(has.AgentVersion, b.Version())
+	better := loss != nil || isNewerInstallation
 	if better && enroll.IsCurrentUnaltered(e.dirs.Data) {
 		return b.CopyToVersionDir(e.dirs.Data)
 	}

@@ -148,7 +148,11 @@ func (w *Watcher) Poll() Change {
 // PollForSleep reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
 func (w *Watcher) PollForSleep() bool {
 	c := w.Poll()
-	return c.Slept > minDivergence || (c.Stepped > minDivergence && w.src.Read().SinceBoot == 0)
+	if c.Slept > minDivergence {
+		return true
+	}
+	// Without a clock that counts through sleep, a wake looks like a forward step of the wall clock.
+	return c.Stepped > minDivergence && w.src.Read().SinceBoot == 0
 }
 
 // NextSyncWait returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned

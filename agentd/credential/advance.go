@@ -139,7 +139,9 @@ func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Cr
 
 	newest := true
 	for _, c := range loaded {
-		newest = newest && (c == nil || c.Generation <= acc.Generation)
+		if c != nil && c.Generation > acc.Generation {
+			newest = false
+		}
 	}
 
 	if !newest && lasts && acc.equal(loaded[lasting]) {
@@ -148,7 +150,8 @@ func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Cr
 		}
 	}
 
-	if !newest || (request == nil && acc.Generation > 1) {
+	needsRotation := request != nil || acc.Generation <= 1
+	if !newest || !needsRotation {
 		return nil, s.recordWriteResult(nil)
 	}
 

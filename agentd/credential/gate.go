@@ -38,10 +38,18 @@ type gateTokenState struct {
 }
 
 func (g *gateTokenState) tokenToPresent() *wire.CredentialGate {
-	if g.next != nil && (!g.nextRefused || g.current == nil) {
-		return g.next
+	if g.next == nil {
+		return g.current
 	}
-	return g.current
+	if g.nextRefused && g.current != nil {
+		return g.current
+	}
+	return g.next
+}
+
+// isNextDisproved reports whether the plane refused the fetched token and then accepted the current one.
+func (g *gateTokenState) isNextDisproved() bool {
+	return g.next != nil && g.nextRefused && g.currentReaccepted
 }
 
 // tokenWithVersion returns the token with this version, or nil.
@@ -124,12 +132,13 @@ func (s *Store) AdvanceGateToken(ctx context.Context, f MaterialFetcher, c Crede
 
 	s.mu.Lock()
 	p := s.gateTokens.tokenToPresent()
-	if want == 0 && s.gateTokens.next != nil && s.gateTokens.nextRefused && s.gateTokens.currentReaccepted {
+	if want == 0 && s.gateTokens.isNextDisproved() {
 		s.mu.Unlock()
 		return false, s.dropNextGate()
 	}
 
-	if want == 0 || (p != nil && p.Version == want) {
+	presentsWanted := p != nil && p.Version == want
+	if want == 0 || presentsWanted {
 		s.mu.Unlock()
 		return false, nil
 	}

@@ -71,7 +71,7 @@ func isHeaderSafe(s string) bool {
 func checkPlane(p wire.PlaneEndpoint) error {
 	u, err := url.Parse(p.URL)
 	isHTTPS := err == nil && u.Scheme == "https" && u.Host != ""
-	if !isHTTPS || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+	if !isHTTPS || hasExtraParts(u) {
 		return errors.New("the plane's URL is not https://HOST[:PORT]")
 	}
 	if p.URLVersion < 0 || p.TrustVersion < 0 {
@@ -82,6 +82,10 @@ func checkPlane(p wire.PlaneEndpoint) error {
 	}
 
 	return nil
+}
+
+func hasExtraParts(u *url.URL) bool {
+	return u.User != nil || u.RawQuery != "" || u.Fragment != ""
 }
 
 // Results of Install.
@@ -121,6 +125,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	old := newestCredential(loaded)
 	proven := record != nil && !revoked
 
+	changesPlane := plane != nil && plane.URL != doc.Plane.URL
 	outcome = Installed
 	if old != nil {
 		outcome = Replaced
@@ -132,7 +137,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 			return "", fault.New(fault.Refused, "credential_lives",
 				"this machine already has a working credential, generation %d", old.Generation).
 				WithHint("no action is needed; to install the given credential anyway, use --replace")
-		case old.MachineID != c.MachineID && proven && plane != nil && plane.URL != doc.Plane.URL:
+		case old.MachineID != c.MachineID && proven && changesPlane:
 			return "", fault.New(fault.Refused, "credential_lives",
 				"this machine is already admitted as %s at another plane, %s", old.MachineID, plane.URL).
 				WithHint("delete the machine at that plane first, or use --replace")

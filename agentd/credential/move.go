@@ -516,7 +516,8 @@ func (s *Store) TrustsPreviousPlane() bool {
 	}
 	age := time.Since(s.planeReplacedAt)
 	samePrivateRoots := s.previousPlane.RootsPEM != wire.SystemRoots && s.plane != nil && s.plane.RootsPEM == s.previousPlane.RootsPEM
-	return samePrivateRoots || (age >= 0 && age < previousPlaneTrustWindow)
+	replacedRecently := age >= 0 && age < previousPlaneTrustWindow
+	return samePrivateRoots || replacedRecently
 }
 
 func (s *Store) consumeBackoffSkip(kind string) bool {

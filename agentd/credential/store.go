@@ -169,7 +169,9 @@ func (s *Store) reload() (lost *Credential) {
 	// Another process may have been killed between renaming a file and syncing the directory. Sync now, so that a
 	// power cut cannot undo the rename once the file is in use.
 	for i := range loaded {
-		s.needsDirSync = s.needsDirSync || (loaded[i] != nil && !loaded[i].equal(had[i]))
+		if loaded[i] != nil && !loaded[i].equal(had[i]) {
+			s.needsDirSync = true
+		}
 	}
 
 	if s.needsDirSync {
@@ -213,7 +215,8 @@ func (s *Store) reload() (lost *Credential) {
 	s.statements.stagedFileMayExist = true // plane.next may exist; resumeStagedStatement finds out
 	machine := s.machineIDLocked()
 	s.revocation = nil
-	if deleted && (machine == "" || mark.MachineID == machine) {
+	mayBeThisMachine := machine == "" || mark.MachineID == machine
+	if deleted && mayBeThisMachine {
 		s.revocation = &mark
 	}
 
@@ -246,7 +249,10 @@ func (s *Store) findLostLocked(disk [numSlots]*Credential) (*Credential, slot) {
 	}
 
 	for _, c := range disk[:lasting] {
-		if c != nil && (c.MachineID != acc.MachineID || c.Generation >= acc.Generation) {
+		if c == nil {
+			continue
+		}
+		if c.MachineID != acc.MachineID || c.Generation >= acc.Generation {
 			return nil, 0
 		}
 	}
@@ -336,7 +342,7 @@ func (s *Store) MarkCertificateAccepted(machine string, generation int64, key st
 func (s *Store) setAcceptanceLocked(r Acceptance) {
 	r.NoLab, r.AcceptedSince = s.notInTestLab, r.ConfirmedAt
 	old := s.acceptance
-	sameCredential := old != nil && old.MachineID == r.MachineID && old.CredentialGeneration == r.CredentialGeneration && old.CertKeyID == r.CertKeyID
+	sameCredential := old != nil && r.isForSameCredential(*old)
 	if sameCredential && !old.AcceptedSince.IsZero() && old.AcceptedSince.Before(r.ConfirmedAt) {
 		r.AcceptedSince = old.AcceptedSince
 	}
@@ -479,9 +485,15 @@ func (s *Store) Status() Status {
 
 // needsSaving reports whether r is worth a write, if the disk has the record "saved".
 func (r *Acceptance) needsSaving(saved Acceptance) bool {
-	sameCredential := saved.MachineID == r.MachineID && saved.CredentialGeneration == r.CredentialGeneration && saved.CertKeyID == r.CertKeyID
-	return !sameCredential || saved.NoLab != r.NoLab || saved.isAcceptedForDay() != r.isAcceptedForDay() ||
-		r.ConfirmedAt.Sub(saved.ConfirmedAt) >= acceptanceSaveInterval
+	if !r.isForSameCredential(saved) {
+		return true
+	}
+	changed := saved.NoLab != r.NoLab || saved.isAcceptedForDay() != r.isAcceptedForDay()
+	return changed || r.ConfirmedAt.Sub(saved.ConfirmedAt) >= acceptanceSaveInterval
+}
+
+func (r *Acceptance) isForSameCredential(other Acceptance) bool {
+	return other.MachineID == r.MachineID && other.CredentialGeneration == r.CredentialGeneration && other.CertKeyID == r.CertKeyID
 }
 
 // saveAcceptanceIfDue writes the machine record that the plane confirmed, if the one on disk is different or

@@ -96,7 +96,8 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 		probed.probeCount++
 		probed.probedAt = time.Now()
 		probed.probeDelay = min(max(time.Since(probed.beganAt)/4, minProbeDelay), maxProbeDelay)
-		if depot.ProxyForbids(err) || (probed.probeCount >= warnAfterProbes && time.Since(probed.beganAt) >= warnAfterOutage) {
+		isLasting := probed.probeCount >= warnAfterProbes && time.Since(probed.beganAt) >= warnAfterOutage
+		if depot.ProxyForbids(err) || isLasting {
 			w.warning = warningFor(at, err)
 		}
 	case w.latestDepotURL != "" && at.URL != w.latestDepotURL: // an old upload to a depot that the team has left

@@ -80,8 +80,11 @@ func needsReboot(root, release string, started time.Time) bool {
 	}
 
 	return slices.ContainsFunc(installed, func(other string) bool {
+		if !isNewerKernel(other, release) {
+			return false
+		}
 		// A removed kernel can leave its modules behind.
-		return isNewerKernel(other, release) && (exists("boot", "vmlinuz-"+other) || exists("lib/modules", other, "vmlinuz"))
+		return exists("boot", "vmlinuz-"+other) || exists("lib/modules", other, "vmlinuz")
 	})
 }
 

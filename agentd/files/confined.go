@@ -27,7 +27,8 @@ func Confine(dirs ...string) (*Confined, error) {
 			c.roots = append(c.roots, confinedRoot{dir, root})
 			continue
 		}
-		if i == 0 || (!errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)) {
+		isMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+		if i == 0 || !isMissing {
 			c.Close()
 			return nil, toRefusal(err, dir)
 		}

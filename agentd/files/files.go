@@ -395,7 +395,8 @@ func (f *Files) Remove(p, tag string, all bool) error {
 
 	name := strings.TrimRight(at, "/")
 	err = f.Tree.Remove(name)
-	if all && (errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, syscall.EEXIST) || errors.Is(err, syscall.EBUSY)) {
+	mayHaveEntries := errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, syscall.EEXIST) || errors.Is(err, syscall.EBUSY)
+	if all && mayHaveEntries {
 		err = f.removeTree(name)
 	}
 

@@ -75,7 +75,8 @@ func (w *writeOp) checkAndChmod(file *os.File) error {
 // withInPlaceHint returns the error for a failed write. It names --in-place if that would work. st describes the existing
 // file, or is nil.
 func (w *writeOp) withInPlaceHint(err error, st fs.FileInfo) error {
-	if st == nil || w.request.OnConflict == wire.ConflictInPlace || !filecopy.MayWorkInPlace(err) || unix.Access(w.path, unix.W_OK) != nil {
+	triedToReplace := st != nil && w.request.OnConflict != wire.ConflictInPlace
+	if !triedToReplace || !filecopy.MayWorkInPlace(err) || unix.Access(w.path, unix.W_OK) != nil {
 		return toRefusal(err, w.path)
 	}
 	return wire.NewRefusal(wire.CodeForbidden, "%s", wire.RefusalFromFileError(err, "cannot replace "+w.path).Msg).WithHint(filecopy.InPlaceHint)

@@ -25,7 +25,8 @@ func (m system) describeInhibitors() string {
 	holders := m.packageLockHolders()
 	for _, lock := range regexp.MustCompile(inhibitorLockPattern).FindAllStringSubmatch(list, -1) {
 		what, who, why, mode, pid := lock[1], lock[2], lock[3], lock[4], lock[5]
-		if slices.Contains(strings.Split(what, ":"), "shutdown") && (mode == "block" || mode == "block-weak") {
+		blocks := mode == "block" || mode == "block-weak"
+		if blocks && slices.Contains(strings.Split(what, ":"), "shutdown") {
 			holders = append(holders, fmt.Sprintf("%.100q (process %s, %.200q)", unescape(who), pid, unescape(why)))
 		}
 	}

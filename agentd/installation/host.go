@@ -40,7 +40,10 @@ func surveySiblings(data string) (agentpath.Survey, error) {
 // host.
 func belongsToThisHost(data string) bool {
 	last, err := os.ReadFile(filepath.Join(data, agentpath.LastHostFile))
-	return (err != nil || bytes.Equal(last, thisHost().FileContent())) && exists(filepath.Join(data, agentpath.InstallationFile))
+	if err == nil && !bytes.Equal(last, thisHost().FileContent()) {
+		return false
+	}
+	return exists(filepath.Join(data, agentpath.InstallationFile))
 }
 
 func runSurvey(script string, args ...string) (agentpath.Survey, error) {

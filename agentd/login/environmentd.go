@@ -77,7 +77,7 @@ func cutValue(s string) (value, rest string) {
 		case quote != 0 && c == quote:
 			quote = 0
 			continue
-		case c == '\\' && i+1 < len(s) && (quote == 0 || (quote == '"' && strings.IndexByte("\"\\`$\n", s[i+1]) >= 0)):
+		case c == '\\' && i+1 < len(s) && canBeEscaped(s[i+1], quote):
 			if i++; s[i] != '\n' {
 				out = append(out, s[i])
 			}
@@ -89,6 +89,14 @@ func cutValue(s string) (value, rest string) {
 	}
 
 	return string(out[:keep]), ""
+}
+
+// canBeEscaped reports whether a backslash escapes c inside the given quote, which is 0 outside of quotes.
+func canBeEscaped(c, quote byte) bool {
+	if quote == '"' {
+		return strings.IndexByte("\"\\`$\n", c) >= 0
+	}
+	return quote == 0
 }
 
 // maxNesting limits the depth of ${A:-${B:-…}}. Anything deeper is left unexpanded.
@@ -107,7 +115,9 @@ func expand(s string, env []string, budget *int, depth int) string {
 
 		name, operation, _ := strings.Cut(name, ":")
 		v := lookupEnv(env, name)
-		if (strings.HasPrefix(operation, "-") && v == "") || (strings.HasPrefix(operation, "+") && v != "") {
+		usesDefault := strings.HasPrefix(operation, "-") && v == ""
+		usesAlternative := strings.HasPrefix(operation, "+") && v != ""
+		if usesDefault || usesAlternative {
 			return expand(operation[1:], env, budget, depth+1)
 		}
 

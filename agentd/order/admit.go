@@ -166,8 +166,9 @@ func NewVerifier(signers func() ([]wire.Signer, error)) Verifier {
 
 		fingerprint, err := artifact.Signers(keys).VerifyInNamespace(namespace, message, signature)
 		by, found := signerfile.Find(all, fingerprint)
+		isVerified := err == nil && found
 		switch {
-		case unreadable != nil && (err != nil || !found):
+		case unreadable != nil && !isVerified:
 			return wire.Signer{}, waitingError(wire.OrderSignersUnreadable)
 		case errors.Is(err, artifact.ErrUntrusted):
 			return wire.Signer{}, refusedError(wire.OrderSignerUnknown)

@@ -28,5 +28,8 @@ func (r *Runner) withJoinPoll(delay time.Duration, offer *wire.OrderOffer) time.
 // isOverload reports whether a request failed because the plane has too much to do (R19).
 func isOverload(err error) bool {
 	var r interface{ IsOverload() bool }
-	return errors.Is(err, context.DeadlineExceeded) || (errors.As(err, &r) && r.IsOverload())
+	if errors.As(err, &r) && r.IsOverload() {
+		return true
+	}
+	return errors.Is(err, context.DeadlineExceeded)
 }

@@ -41,7 +41,8 @@ func (r *Runner) ClaimNow(ctx context.Context, id string) (session string) {
 		steps := r.iterations
 		r.mu.Unlock()
 
-		if !starts && (known || steps.finished > before) {
+		isDecided := known || steps.finished > before
+		if isDecided && !starts {
 			return e.SessionID
 		}
 

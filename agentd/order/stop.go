@@ -1,7 +1,6 @@
 package order
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -31,7 +30,9 @@ func (r *Runner) verifyAndApplyStops(ctx context.Context, stops []wire.SealedSto
 		digest := sha256.Sum256(sealed.Sealed)
 		receipt := wire.StopReceipt{OrderID: sealed.OrderID, SealedStopDigest: hex.EncodeToString(digest[:])}
 		stop, by, err := r.Gate.OpenAndVerifyStop(sealed.OrderID, sealed.Sealed)
-		err = cmp.Or(err, checkSignerExpiry(by, r.clocks()))
+		if err == nil {
+			err = checkSignerExpiry(by, r.clocks())
+		}
 		if why, isRefused := errors.AsType[*NotStartedError](err); isRefused {
 			r.warnOnChange("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
 			receipt.RefusedReason = why.Code

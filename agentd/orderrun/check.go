@@ -93,7 +93,8 @@ func (c *phaseRunner) currentVerifyStep() (step string, name wire.Exact) {
 // fails, and an error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
 func (c *phaseRunner) tryStandaloneCheck(ctx context.Context) (warning string, err error) {
 	passes := func() bool { return c.machine.runStepQuietly(ctx, stepCheck, tryTimeout).ExitCode == 0 }
-	if c.isUndoing() || c.healthChecks == nil || c.healthChecks.OwnVersion == nil || passes() {
+	hasOwnCheck := c.healthChecks != nil && c.healthChecks.OwnVersion != nil
+	if c.isUndoing() || !hasOwnCheck || passes() {
 		return "", nil
 	}
 

@@ -69,7 +69,8 @@ func (t *Checkpoint) isQuotaNearlyUsed() bool {
 func (t *Checkpoint) chooseNextSpan(oldest, end int64, ended bool) bool {
 	next := t.NextSpan
 	counted := t.Depot.PresignedPuts != nil // the order has only depot.MaxOutputPuts objects
-	if t.isQuotaNearlyUsed() || (counted && next.ObjectNumber >= depot.MaxOutputPuts-1) {
+	isLastObject := counted && next.ObjectNumber >= depot.MaxOutputPuts-1
+	if t.isQuotaNearlyUsed() || isLastObject {
 		if !ended {
 			return false
 		}
@@ -82,7 +83,10 @@ func (t *Checkpoint) chooseNextSpan(oldest, end int64, ended bool) bool {
 	if next.To == next.From && !next.Last && next.ObjectNumber > 0 {
 		return false
 	}
-	if counted && next.ObjectNumber >= depot.MaxOutputPuts-depot.ReservedOutputPuts && !ended && next.To-next.From < depot.MaxPartBytes {
+
+	isReservedObject := counted && next.ObjectNumber >= depot.MaxOutputPuts-depot.ReservedOutputPuts
+	mayStillGrow := !ended && next.To-next.From < depot.MaxPartBytes
+	if isReservedObject && mayStillGrow {
 		return false
 	}
 

@@ -109,18 +109,21 @@ func (w *Watcher) testAndFailOver(ctx context.Context) (again bool) {
 	}
 
 	err = w.ReachPlane(ctx, current)
-	isBroken := proxy.IsDownOrRejectsLogin(err) || (err != nil && !usesProxy)
+	failsDirectly := err != nil && !usesProxy
+	isBroken := proxy.IsDownOrRejectsLogin(err) || failsDirectly
 	if isBroken && next != nil && w.adoptNextIfReachable(ctx, *next) {
 		err = nil
 		isBroken = false
 	}
 
-	rejected := proxy.RejectsCredentials(err) || (w.AreCredentialsRejected() && proxy.IsDownOrRejectsLogin(err)) // a timeout proves nothing
+	mayStillReject := w.AreCredentialsRejected() && proxy.IsDownOrRejectsLogin(err) // a timeout proves nothing
+	rejected := proxy.RejectsCredentials(err) || mayStillReject
 	if w.credentialsRejected.Swap(rejected) != rejected {
 		w.OnRejectionChange()
 	}
 
-	return rejected || (isBroken && next != nil)
+	awaitsFailover := isBroken && next != nil
+	return rejected || awaitsFailover
 }
 
 func (w *Watcher) adoptNextIfReachable(ctx context.Context, next proxy.Setting) bool {

@@ -50,7 +50,8 @@ func (f *probeFailures) recordRun(log hclog.Logger, errors map[string]string, un
 func (f *probeFailures) blockers() []wire.Blocker {
 	severity := wire.SeverityBlock
 	if !f.lacksEarlierResult {
-		if f.consecutiveFailedRuns == 0 || f.consecutiveFailedRuns == 1 && !f.userRequestedRun {
+		mayBeBusyMachine := f.consecutiveFailedRuns == 1 && !f.userRequestedRun
+		if f.consecutiveFailedRuns == 0 || mayBeBusyMachine {
 			return nil
 		}
 		severity = wire.SeverityWarn

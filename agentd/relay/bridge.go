@@ -95,7 +95,8 @@ func (u *bridgeUse) awaitUnneeded(ctx context.Context, data, role string) {
 		}
 
 		isUninstalled := time.Since(installedAt) >= 2*bridgeCheckInterval // an update may remove the link for a moment
-		if isUninstalled || (role == wire.BridgeExtra && time.Since(usedAt) > extraBridgeIdleTime) {
+		isIdleExtra := role == wire.BridgeExtra && time.Since(usedAt) > extraBridgeIdleTime
+		if isUninstalled || isIdleExtra {
 			return
 		}
 		u.streams.Unlock()

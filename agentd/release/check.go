@@ -55,8 +55,11 @@ func (k *Keeper) SetCheckAuthor(name, fingerprint string) error {
 	}
 
 	c, _, err := k.ReadHealthScript(v)
-	if err != nil || (v.CheckBoundToAuthor && c.AuthorFingerprint() == fingerprint) {
+	if err != nil {
 		return err
+	}
+	if v.CheckBoundToAuthor && c.AuthorFingerprint() == fingerprint {
+		return nil
 	}
 	defer k.OnCurrentChange()
 

@@ -144,7 +144,8 @@ func (f ArchiveCache) evict(free, limit int64) {
 		total += a.size
 	}
 	for _, a := range archives {
-		if (free < a.evictBelowFreeBytes || total > limit) && os.Remove(a.path) == nil {
+		needsRoom := free < a.evictBelowFreeBytes || total > limit
+		if needsRoom && os.Remove(a.path) == nil {
 			free += a.size
 			total -= a.size
 		}

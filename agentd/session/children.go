@@ -48,7 +48,9 @@ func (c *unreapedHosts) reap() {
 	defer c.mu.Unlock()
 	for p := range c.pids {
 		var st syscall.WaitStatus
-		if got, err := syscall.Wait4(p, &st, syscall.WNOHANG, nil); got == p || (err != nil && err != syscall.EINTR) {
+		got, err := syscall.Wait4(p, &st, syscall.WNOHANG, nil)
+		cannotBeReaped := err != nil && err != syscall.EINTR
+		if got == p || cannotBeReaped {
 			delete(c.pids, p)
 		}
 	}

@@ -155,7 +155,8 @@ type HostConn struct {
 func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
 	to, unix := s.Conn.(*net.UnixConn)
 	from, socket := client.(syscall.Conn)
-	if !s.acceptsHandover || !unix || !socket || len(read) > frame.MaxPayload {
+	canPassSocket := s.acceptsHandover && unix && socket
+	if !canPassSocket || len(read) > frame.MaxPayload {
 		return false, nil
 	}
 

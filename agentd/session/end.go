@@ -47,8 +47,9 @@ func (m *Manager) Outcome(id string) Outcome {
 	o := Outcome{CutOffCause: shim.ReadCutOff(dir)} // read last, because it is written before the exit record
 
 	result, carried := shim.ReadResult(filepath.Join(dir, shim.ResultFile))
+	hasEnded := err == nil || state == shim.StateGone
 	switch {
-	case carried && (err == nil || state == shim.StateGone): // the carrier's result counts, however its process has ended
+	case carried && hasEnded: // the carrier's result counts, however its process has ended
 		return Outcome{State: wire.SessionExited, ExitCode: result.ExitCode, CutOffCause: result.CauseCode, Phase: result.FailedPhase}
 	case err == nil:
 		o.State, o.ExitCode = wire.SessionExited, exit.Code
@@ -170,7 +171,8 @@ func (m *Manager) recordCauseAndSignal(ctx context.Context, r *record, cause, si
 
 	err = m.sendSignal(ctx, r, signal)
 	refused := errors.Is(err, ErrBadSignal) && cause == wire.OrderKilled // no process got the signal, and none follows
-	if first && (refused || errors.Is(err, ErrEnded)) {
+	hadNoEffect := refused || errors.Is(err, ErrEnded)
+	if first && hadNoEffect {
 		os.Remove(filepath.Join(dir, shim.CutOffFile))
 	}
 

@@ -200,9 +200,13 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	o := m.Outcome(id)
 	s.CutOffReason, s.HasSurvivors = o.CutOffCause, o.HasUnkillableProcesses && s.State == wire.SessionRunning
 	s.OwnedByCaller = belongsTo(s, m.callingUserName(ctx))
-	hasEnded := s.State == wire.SessionExited || s.State == wire.SessionGone
-	s.EndedUnread = r.HostMarksRead && hasEnded && s.CutOffReason != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
+	isNews := isEndedState(s.State) && s.CutOffReason != wire.OrderKilled // a killed session is no news to its user
+	s.EndedUnread = r.HostMarksRead && isNews && m.isUnread(id)
 	return s, nil
+}
+
+func isEndedState(state string) bool {
+	return state == wire.SessionExited || state == wire.SessionGone
 }
 
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {

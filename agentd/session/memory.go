@@ -31,7 +31,10 @@ func isReadByProgram(req wire.SessionRequest) bool {
 
 	var a frame.AttachRequest
 	t, p, err := frame.NewReader(bytes.NewReader(req.FirstStreamBytes)).Next()
-	return err == nil && t == frame.Attach && frame.ParseJSON(p, &a) == nil && shim.IsStartingProgram(a, req.ID)
+	if err != nil || t != frame.Attach {
+		return false
+	}
+	return frame.ParseJSON(p, &a) == nil && shim.IsStartingProgram(a, req.ID)
 }
 
 // allotMemory returns how many bytes of output a starting session may hold in memory.

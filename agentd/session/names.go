@@ -29,7 +29,7 @@ func belongsTo(s *wire.Session, caller string) bool {
 func (m *Manager) checkNameIsFree(ctx context.Context, name string) error {
 	all, err := m.List(ctx)
 	for _, s := range all {
-		if s.OwnedByCaller && s.Name == name && s.State != wire.SessionExited && s.State != wire.SessionGone {
+		if s.OwnedByCaller && s.Name == name && !isEndedState(s.State) {
 			return ErrNameTaken
 		}
 	}

@@ -84,7 +84,8 @@ func (m *Manager) checkOrClaimExclusive(id string, o Order) error {
 		// The order stops excluding other sessions once its exit record exists, even if its session host is still
 		// alive, because from then on the order is reported as ended.
 		dir := m.dirOf(a.sessionID)
-		if _, err := shim.ReadExit(dir); err != nil && (m.startingIDs[a.sessionID] || stateOf(dir) != shim.StateGone) {
+		isAlive := func() bool { return m.startingIDs[a.sessionID] || stateOf(dir) != shim.StateGone }
+		if _, err := shim.ReadExit(dir); err != nil && isAlive() {
 			return &ExclusiveOrderError{a.orderID}
 		}
 		m.exclusiveOrder = nil
@@ -151,8 +152,7 @@ func (m *Manager) PendingUploadDirs() map[string]string {
 
 // IsOutputComplete reports whether a session's output is complete.
 func (m *Manager) IsOutputComplete(id string) bool {
-	state := m.Outcome(id).State
-	return state == wire.SessionExited || state == wire.SessionGone
+	return isEndedState(m.Outcome(id).State)
 }
 
 // OrderOutput returns the output of the latest session that has run an order with this ID, or ErrNotFound. It only
@@ -166,7 +166,10 @@ func (m *Manager) OrderOutput(order string) (*outputspool.Reader, error) {
 	var latest *record
 	for _, id := range ids {
 		r, err := m.load(id)
-		if err == nil && r.OrderID == order && (latest == nil || r.StartedAt.After(latest.StartedAt.Time)) {
+		if err != nil || r.OrderID != order {
+			continue
+		}
+		if latest == nil || r.StartedAt.After(latest.StartedAt.Time) {
 			latest = r
 		}
 	}

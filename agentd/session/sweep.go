@@ -161,6 +161,7 @@ func selectForDeletion(all []endedSession, free int64) (doomed []endedSession) {
 	}
 
 	bound, freshBound := retentionByteLimit(taken, free, maxEndedBytes), retentionByteLimit(taken, free, maxFreshBytes)
+	diskIsLow := free >= 0 && free < minFree
 	kept := map[retentionRank]int{}
 	for _, e := range all {
 		number, size := kept[e.rank], onDisk+e.diskBytes
@@ -169,7 +170,7 @@ func selectForDeletion(all []endedSession, free int64) (doomed []endedSession) {
 		case e.rank == awaitsUpload && number < maxFreshPerRank && size <= bound:
 			keep = true
 		case e.sinceEnd >= maxEndedAge:
-		case e.id == newest && (e.sinceEnd < freshAge || free < 0 || free >= minFree):
+		case e.id == newest && (e.sinceEnd < freshAge || !diskIsLow):
 			keep = true
 		case e.inFallback:
 			keep = number < maxEndedPerRank && inReserve+e.diskBytes <= maxFallbackBytes
@@ -214,10 +215,16 @@ func (m *Manager) removeFailedStartDirs(parent string) {
 // exceed all limits. Neither does what is left of the command's directories, where the machine's data may be mounted.
 func diskUsage(dir string) (n int64) {
 	filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && (d.Name() == shim.FilesDir || d.Name() == shim.ScriptDir) {
+		if err != nil {
+			return nil
+		}
+
+		isCommandDir := d.Name() == shim.FilesDir || d.Name() == shim.ScriptDir
+		if d.IsDir() && isCommandDir {
 			return fs.SkipDir
 		}
-		if err == nil && d.Type().IsRegular() && d.Name() != shim.FetchedFile && d.Name() != shim.SealedFile {
+		isFetchedArchive := d.Name() == shim.FetchedFile || d.Name() == shim.SealedFile
+		if d.Type().IsRegular() && !isFetchedArchive {
 			if st, err := d.Info(); err == nil {
 				n += st.Size()
 			}

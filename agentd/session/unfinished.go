@@ -134,7 +134,8 @@ var (
 
 func (m *Manager) tryContinueUnfinished(id string, continued int) error {
 	dir := m.dirOf(id)
-	if (m.MustDelayUnfinished != nil && m.MustDelayUnfinished()) || !shim.IsUnfinished(dir) {
+	mustDelay := m.MustDelayUnfinished != nil && m.MustDelayUnfinished()
+	if mustDelay || !shim.IsUnfinished(dir) {
 		return errContinueLater
 	}
 

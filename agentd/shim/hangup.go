@@ -21,7 +21,9 @@ func (s *session) startHangUpTimer(timeout time.Duration) {
 	if s.cfg.EndInputOnDisconnect {
 		timeout = max(timeout, takeoverWindow)
 	}
-	if (s.cfg.HangUpOnDisconnect || s.cfg.EndInputOnDisconnect) && s.cmd != nil && s.exit == nil && s.attachedCountLocked() == 0 {
+	endsOnDisconnect := s.cfg.HangUpOnDisconnect || s.cfg.EndInputOnDisconnect
+	isRunning := s.cmd != nil && s.exit == nil
+	if endsOnDisconnect && isRunning && s.attachedCountLocked() == 0 {
 		s.hangUpTimer = time.AfterFunc(timeout, s.hangUpIfUnattached)
 	}
 }

@@ -210,7 +210,8 @@ func (j *job) waitWithTimeLimit(from caughtSignals, limit time.Duration, report 
 	var warned time.Time // when the session host itself got SIGTERM
 	for {
 		now, delay, over := j.reapAndSignal()
-		if over && now.cutOffCause == "" && (len(from.sigterms) > 0 || time.Since(warned) < shutdownGrace) {
+		mayBeShutdown := len(from.sigterms) > 0 || time.Since(warned) < shutdownGrace
+		if over && now.cutOffCause == "" && mayBeShutdown {
 			now.cutOffCause = wire.OrderShutDown
 		}
 
@@ -256,7 +257,7 @@ func (j *job) reapAndSignal() (_ terminationState, delay time.Duration, over boo
 		}
 	})
 
-	if j.commandExit != nil && j.cutOffCause == "" && (j.cutOffOnCommandExit || (j.carrierIsUnfinished != nil && j.carrierIsUnfinished())) {
+	if j.commandExit != nil && j.cutOffCause == "" && j.exitAbandonsChildren() {
 		j.cutOffCause = causeAbandoned
 	}
 
@@ -286,6 +287,14 @@ func (j *job) reapAndSignal() (_ terminationState, delay time.Duration, over boo
 	j.signalAndContinueAll(unix.SIGKILL)
 	now.hasSurvivors = overdue >= survivorTimeout
 	return now, min(max(overdue/2, firstKillInterval), maxKillInterval), false
+}
+
+// exitAbandonsChildren reports whether the processes that outlive the command must be cut off. The caller holds the mutex.
+func (j *job) exitAbandonsChildren() bool {
+	if j.cutOffOnCommandExit {
+		return true
+	}
+	return j.carrierIsUnfinished != nil && j.carrierIsUnfinished()
 }
 
 // reap calls ended() for each child of this process that has ended, and reports whether any child is left.

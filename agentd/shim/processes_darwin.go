@@ -24,7 +24,10 @@ func groupsInSession(leader int) (found []int) {
 	for i := range all {
 		group := int(all[i].Eproc.Pgid)
 		session, err := unix.Getsid(int(all[i].Proc.P_pid))
-		if err == nil && session == leader && group > 1 && !slices.Contains(found, group) {
+		if err != nil || session != leader {
+			continue
+		}
+		if group > 1 && !slices.Contains(found, group) {
 			found = append(found, group)
 		}
 	}

@@ -66,7 +66,8 @@ func (p *pumps) pumpStream(i int) {
 	for p.markWaiting(i) {
 		framed, err := b.read(f, false)
 		p.clearWaiting(i)
-		if !take(framed) || (err != nil && !os.IsTimeout(err)) {
+		streamEnded := err != nil && !os.IsTimeout(err)
+		if !take(framed) || streamEnded {
 			return
 		}
 		if len(framed) == slotSize && len(b.payloads) == 1 { // the command probably has much more output
@@ -112,7 +113,8 @@ func (p *pumps) isIdleFor(d time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, since := range p.waitingSince {
-		if !p.done[i] && (since.IsZero() || time.Since(since) < d) {
+		wasActive := since.IsZero() || time.Since(since) < d
+		if !p.done[i] && wasActive {
 			return false
 		}
 	}

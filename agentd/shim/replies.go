@@ -51,7 +51,10 @@ func (s *session) chooseAnswerer(q terminalQuery) {
 		}
 		windows = append(windows, c)
 		canAnswer := c.attachRequest.OutputToTerminal && c.attachRequest.Rows > 0 && !c.userAway.Load() // neither its output nor its input is a pipe
-		if canAnswer && (answerer == nil || c.inputWriter.replyFilter.userActiveAt.After(answerer.inputWriter.replyFilter.userActiveAt)) {
+		if !canAnswer {
+			continue
+		}
+		if answerer == nil || c.inputWriter.replyFilter.userActiveAt.After(answerer.inputWriter.replyFilter.userActiveAt) {
 			answerer = c
 		}
 	}

@@ -29,7 +29,8 @@ func scriptPath(c *Config) string {
 // print it in their messages and some choose the language by its extension.
 func ScriptFileName(given string) string {
 	name := filepath.Base(given)
-	if name == "." || name == ".." || name == "/" || len(name) > maxFileName {
+	namesDirectory := name == "." || name == ".." || name == "/"
+	if namesDirectory || len(name) > maxFileName {
 		name = "script"
 	}
 	return name

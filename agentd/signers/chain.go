@@ -201,7 +201,8 @@ func keysToGrant(have []wire.Signer, before, next *teamlist.Membership) (keys []
 			continue
 		}
 		origin, found := signerfile.Find(slices.Concat(keys, have), key.AddedWith)
-		if key.AddedWith == "" || (found && origin.SameRights(key.Signer)) {
+		originIsTrusted := found && origin.SameRights(key.Signer)
+		if key.AddedWith == "" || originIsTrusted {
 			keys = append(keys, key.Signer)
 		}
 	}

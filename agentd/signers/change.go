@@ -35,7 +35,8 @@ func AddOrUpdate(data string, keys []wire.Signer, number ChangeNumber) (changed 
 	for _, s := range keys {
 		i := slices.IndexFunc(all, func(have wire.Signer) bool { return have.Fingerprint == s.Fingerprint })
 		// A narrowed key counts even if it is new, because an older order that gives it all rights may be on its way.
-		if s.Kind() != wire.SignerFull || (i >= 0 && !all[i].SameRights(s)) {
+		changesRights := i >= 0 && !all[i].SameRights(s)
+		if s.Kind() != wire.SignerFull || changesRights {
 			superseded = append(superseded, s.Fingerprint)
 		}
 

@@ -22,7 +22,6 @@
 package signers
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -128,7 +127,9 @@ func ListReadable(data string) (distinct []wire.Signer, failure error) {
 	var all []wire.Signer
 	for _, l := range signersFiles {
 		keys, err := l.read(data)
-		failure = cmp.Or(failure, err)
+		if failure == nil {
+			failure = err
+		}
 		all = append(all, keys...)
 	}
 

@@ -102,7 +102,8 @@ func digestOfFiles(data string, names []string) (string, error) {
 }
 
 func (v *fileState) sameInodeOrMtime(o *fileState) bool {
-	return (v.Inode == o.Inode && v.BornUnixNano == o.BornUnixNano) || v.ChangedUnixNano == o.ChangedUnixNano
+	sameInode := v.Inode == o.Inode && v.BornUnixNano == o.BornUnixNano
+	return sameInode || v.ChangedUnixNano == o.ChangedUnixNano
 }
 
 // isBitFlipOf reports whether v is the same file as `good`, and differs from it in exactly one bit.

@@ -87,7 +87,8 @@ func decideActions(data string, files []File) (findings []plannedAction, failure
 			failures = errors.Join(failures, err)
 			continue
 		}
-		if f.original == nil && f.backup != nil && !f.ReportOnly && !f.MayBeRemoved {
+		isGone := f.original == nil && f.backup != nil
+		if isGone && !f.ReportOnly && !f.MayBeRemoved {
 			missing = append(missing, len(findings))
 		}
 		findings = append(findings, f)
@@ -120,7 +121,7 @@ func decideAction(data string, file File) (f plannedAction, err error) {
 
 	now, was := f.original, f.backup
 	valid := now != nil && file.IsValid(now.Content)
-	corrupted := valid && was != nil && (now.isBitFlipOf(was) || now.isTruncationOf(was))
+	corrupted := valid && was != nil && now.isCorruptionOf(was)
 	intact := valid && !corrupted
 	switch {
 	case intact:
@@ -134,13 +135,22 @@ func decideAction(data string, file File) (f plannedAction, err error) {
 		f.action = actionDeleteCopy // nothing was lost
 	case file.ReportOnly:
 		f.action = actionReport
-	case was.WitnessesDigest != witnesses, file.MayBeRemoved && (now == nil || !now.sameInodeOrMtime(was)):
+	case was.WitnessesDigest != witnesses, file.MayBeRemoved && was.isRemovedOrReplacedBy(now):
 		f.action = actionDeleteCopy
 	default:
 		f.action = actionRepair
 	}
 
 	return f, nil
+}
+
+func (v *fileState) isCorruptionOf(was *fileState) bool {
+	return v.isBitFlipOf(was) || v.isTruncationOf(was)
+}
+
+// isRemovedOrReplacedBy reports whether now, which may be nil, is no longer the file that v describes.
+func (v *fileState) isRemovedOrReplacedBy(now *fileState) bool {
+	return now == nil || !now.sameInodeOrMtime(v)
 }
 
 func (f plannedAction) apply(path string) error {
@@ -168,7 +178,10 @@ func (f plannedAction) apply(path string) error {
 func HasBitFlip(file string) bool {
 	now, err := readOriginal(file)
 	was := readCopy(file)
-	return err == nil && now != nil && was != nil && now.isBitFlipOf(was)
+	if err != nil {
+		return false
+	}
+	return now != nil && was != nil && now.isBitFlipOf(was)
 }
 
 // DeleteCopy deletes the copy of a file, so that its present state counts as intact.

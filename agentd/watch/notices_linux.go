@@ -191,7 +191,8 @@ func (l *inotifyScan) handleMovedFrom(ctx context.Context, n *dirNode, x inotify
 		var err error
 		there, thereDir, err = l.entryExists(n, x.name)
 		reappeared := paired && !back && there
-		if err != nil || (reappeared && (dir || thereDir)) {
+		involvesDir := dir || thereDir
+		if err != nil || (reappeared && involvesDir) {
 			return overflowError{wire.OverflowChanged}
 		}
 	}

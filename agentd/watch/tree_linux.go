@@ -308,7 +308,8 @@ func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
-		if errors.Is(err, unix.ENOENT) || (size <= 0 && err == nil) {
+		isAtEnd := size <= 0 && err == nil
+		if isAtEnd || errors.Is(err, unix.ENOENT) {
 			break
 		}
 		if err != nil {
@@ -341,7 +342,8 @@ func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 	if _, err := l.queue.drainKernelQueue(); err != nil {
 		return err
 	}
-	if n.listedUntilSeq = l.queue.lastQueuedSeq(); n.listedUntilSeq == 0 || (l.listedEventType == wire.WatchExists && !l.target.ReportExisting) {
+	n.listedUntilSeq = l.queue.lastQueuedSeq()
+	if n.listedUntilSeq == 0 || l.listsSilently() {
 		return nil
 	}
 
@@ -353,13 +355,19 @@ func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 	return nil
 }
 
+// listsSilently reports whether this is the initial scan, and the client did not ask for existing entries.
+func (l *inotifyScan) listsSilently() bool {
+	return l.listedEventType == wire.WatchExists && !l.target.ReportExisting
+}
+
 // handleListedEntry emits an event for a directory entry. In a recursive watch, it also adds subdirectories to the tree.
 func (l *inotifyScan) handleListedEntry(n *dirNode, e entry) error {
 	if e.isDir && l.target.recursive() && n.children[e.name] == nil {
 		n.addChild(e.name)
 		l.unwatchedCount++
 	}
-	if (l.listedEventType == wire.WatchExists && !l.target.ReportExisting) || (n == l.root && !l.target.includesTopLevel(e.name)) {
+	isExcluded := n == l.root && !l.target.includesTopLevel(e.name)
+	if l.listsSilently() || isExcluded {
 		return nil
 	}
 	return l.report(wire.WatchEvent{Event: l.listedEventType, Path: wire.Bytes(n.entryPath(e.name)), IsDirectory: e.isDir})

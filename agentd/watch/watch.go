@@ -149,7 +149,10 @@ func (s *Set) makeRoom() error {
 
 	var oldest *watch
 	for _, w := range s.watches {
-		if !w.disconnectedAt.IsZero() && (oldest == nil || w.disconnectedAt.Before(oldest.disconnectedAt)) {
+		if w.disconnectedAt.IsZero() {
+			continue
+		}
+		if oldest == nil || w.disconnectedAt.Before(oldest.disconnectedAt) {
 			oldest = w
 		}
 	}

@@ -36,7 +36,8 @@ func (g *gitRunner) cloneWithFallbacks(ctx context.Context, url, to string) erro
 	if err != nil && strings.Contains(tail, sshUnknownHost) && g.addToKnownHosts(ctx, url) {
 		tail, err = clone()
 	}
-	if err != nil && sibling != "" && sshAccessHint(url, tail) == "" && rmtree.Remove(to) == nil {
+	mayBeSiblingsFault := err != nil && sibling != "" && sshAccessHint(url, tail) == ""
+	if mayBeSiblingsFault && rmtree.Remove(to) == nil {
 		sibling = "" // it may be damaged, or have been removed meanwhile
 		tail, err = clone()
 	}

@@ -99,7 +99,8 @@ func (g *gitRunner) resolveBase(ctx context.Context, dir string) (string, error)
 func (g *gitRunner) resolveOrFetchCommit(ctx context.Context, dir, name string) (string, error) {
 	isHex := strings.Trim(name, "0123456789abcdefABCDEF") == ""
 	candidates := []string{remoteBranches + strings.TrimPrefix(name, "refs/heads/"), "refs/tags/" + name}
-	if strings.Contains(name, "/") || (isHex && len(name) >= minCommitDigits) {
+	mayBeCommit := isHex && len(name) >= minCommitDigits
+	if strings.Contains(name, "/") || mayBeCommit {
 		candidates = append(candidates, name)
 	}
 
@@ -111,7 +112,8 @@ func (g *gitRunner) resolveOrFetchCommit(ctx context.Context, dir, name string) 
 
 	// A clone has only branches and tags.
 	isReview, _ := regexp.MatchString(`^(pull|merge-requests)/\d+/(head|merge)$`, name)
-	isFullName := strings.HasPrefix(name, "refs/") || (isHex && len(name) >= fullCommitDigits)
+	isFullCommit := isHex && len(name) >= fullCommitDigits
+	isFullName := strings.HasPrefix(name, "refs/") || isFullCommit
 	if !isReview && !isFullName {
 		return "", nil
 	}

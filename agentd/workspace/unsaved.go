@@ -1,7 +1,6 @@
 package workspace
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -136,8 +135,13 @@ func (c *treeContents) scan(ctx context.Context, dir string, inGit bool) {
 		return
 	}
 
-	if err = cmp.Or(ctx.Err(), err); err != nil {
-		c.err = cmp.Or(c.err, err)
+	if ctx.Err() != nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		if c.err == nil {
+			c.err = err
+		}
 		return
 	}
 
@@ -213,7 +217,12 @@ func (g *gitRunner) countUnpushedAndStashes(ctx context.Context, found *wire.Uns
 	if own == shared {
 		refs = []string{"--exclude=refs/stash", "--exclude=refs/prefetch/*", "--all", "--not"}
 		found.Stashes, err = g.countStashes(ctx, found.Path)
-		doubt = cmp.Or(doubt, err, g.checkNoOutsideWorktrees(ctx, found.Path))
+		if doubt == nil {
+			doubt = err
+		}
+		if doubt == nil {
+			doubt = g.checkNoOutsideWorktrees(ctx, found.Path)
+		}
 	}
 
 	revisions := g.formerDetachedHeads(ctx, found.Path)
@@ -230,7 +239,10 @@ func (g *gitRunner) countUnpushedAndStashes(ctx context.Context, found *wire.Uns
 	}
 
 	found.UnpushedCommits, err = strconv.Atoi(strings.TrimSpace(out))
-	return cmp.Or(doubt, err)
+	if doubt != nil {
+		return doubt
+	}
+	return err
 }
 
 func (g *gitRunner) countStashes(ctx context.Context, dir string) (int, error) {
