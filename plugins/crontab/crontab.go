@@ -26,7 +26,8 @@ func withoutLine(lines []string, tag string) []string {
 // missing, broken or forbidden for this account.
 func Read(ctx context.Context, h sdk.Host) ([]string, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}, Limit: sdk.MaxStdin})
-	if errors.Is(err, fs.ErrNotExist) || (err == nil && r.Exit == 127) {
+	shellFoundNothing := err == nil && r.Exit == 127
+	if errors.Is(err, fs.ErrNotExist) || shellFoundNothing {
 		return nil, fmt.Errorf("%w: crontab is missing", sdk.ErrUnsupported)
 	}
 	if err != nil {
@@ -49,7 +50,8 @@ func Read(ctx context.Context, h sdk.Host) ([]string, error) {
 // returns false for the similar message about a missing spool directory, which means that crontab is broken.
 func meansNoCrontab(complaint string) bool {
 	c := strings.ToLower(complaint)
-	return strings.Contains(c, "no crontab for") || (strings.Contains(c, "no such file") && !strings.Contains(c, "crontabs"))
+	lacksOwnFile := strings.Contains(c, "no such file") && !strings.Contains(c, "crontabs")
+	return strings.Contains(c, "no crontab for") || lacksOwnFile
 }
 
 // DescribeFailure returns a one-line description of a failed command.
@@ -94,10 +96,11 @@ func SetLine(ctx context.Context, h sdk.Host, tag, line string) error {
 	// Read the crontab back to verify that no lines were lost, because some crontab programs do not report write
 	// errors.
 	now, err := Read(ctx, h)
+	removalFailed := line == "" && HasLine(now, tag)
 	switch {
 	case err != nil && !errors.Is(err, sdk.ErrUnsupported):
 		return err
-	case err == nil && containsInOrder(now, after) && (line != "" || !HasLine(now, tag)):
+	case err == nil && containsInOrder(now, after) && !removalFailed:
 		return nil
 	}
 

@@ -100,7 +100,7 @@ func factsFromWire(p *hostv1.Facts) Facts {
 		Scope: Scope(p.GetScope()), ServiceManager: p.GetServiceManager(), ServiceNeeds: p.GetServiceNeeds(),
 	}
 
-	if p.GetClockOffsetMs() != 0 || (p != nil && p.ClockOffsetMs != nil) {
+	if p != nil && p.ClockOffsetMs != nil {
 		d := durationFromMillis(p.GetClockOffsetMs())
 		f.ClockOffset = &d
 	}

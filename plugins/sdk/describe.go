@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -169,7 +170,8 @@ func (d Description) Check() error {
 	}
 
 	for _, c := range d.Commands {
-		if len(c) == 0 || len(c) > 64 || c[0] == "" || strings.HasSuffix(c[0], "*") {
+		namesProgram := len(c) > 0 && c[0] != "" && !strings.HasSuffix(c[0], "*")
+		if !namesProgram || len(c) > 64 {
 			return bad("command %q is invalid: it must have 1 to 64 words, and the program name must not be empty or end in *", c)
 		}
 		for _, a := range c {
@@ -179,7 +181,7 @@ func (d Description) Check() error {
 		}
 	}
 
-	if len(d.Ways) > 16 || (len(d.Ways) > 0 && d.Kind != KindTransport) {
+	if len(d.Ways) > d.limitIfKind(KindTransport, 16) {
 		return bad("it lists %d ways to connect; only a transport can list them, and the limit is 16", len(d.Ways))
 	}
 
@@ -189,7 +191,7 @@ func (d Description) Check() error {
 		}
 	}
 
-	if len(d.Options) > 32 || (len(d.Options) > 0 && d.Kind != KindTransport) {
+	if len(d.Options) > d.limitIfKind(KindTransport, 32) {
 		return bad("it lists %d options; only a transport can list them, and the limit is 32", len(d.Options))
 	}
 
@@ -199,7 +201,7 @@ func (d Description) Check() error {
 		}
 	}
 
-	if len(d.Needs) > 16 || (len(d.Needs) > 0 && d.Kind != KindService) {
+	if len(d.Needs) > d.limitIfKind(KindService, 16) {
 		return bad("it has %d entries in Needs; only a service manager can list them, and the limit is 16", len(d.Needs))
 	}
 
@@ -216,11 +218,17 @@ func (d Description) Check() error {
 	return nil
 }
 
+// limitIfKind returns the limit for a list that only plugins of one kind may have: limit for that kind, and otherwise 0.
+func (d Description) limitIfKind(kind Kind, limit int) int {
+	if d.Kind != kind {
+		return 0
+	}
+	return limit
+}
+
 // isPrintable reports whether s is valid UTF-8, has no control characters and is at most `max` bytes long.
 func isPrintable(s string, max int) bool {
-	return len(s) <= max && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
-		return r < 0x20 || (r >= 0x7f && r < 0xa0)
-	})
+	return len(s) <= max && utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
 // ActsOn reports whether the plugin supports a system. The arguments are values of

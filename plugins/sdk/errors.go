@@ -110,6 +110,9 @@ func sanitizeErrorText(text string) string {
 // ConnectionLost reports whether an error from ErrorFromWire suggests that the other process has exited. It is
 // also true for a canceled call, because gRPC uses the same code for a closed connection.
 func ConnectionLost(err error) bool {
-	var r *remoteError
-	return errors.As(err, &r) && (r.connLost || r.sentinel == context.Canceled)
+	r, ok := errors.AsType[*remoteError](err)
+	if !ok {
+		return false
+	}
+	return r.connLost || r.sentinel == context.Canceled
 }

@@ -1,7 +1,6 @@
 package sdk
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,7 +71,10 @@ func awaitDescriptorReceipt(ctx context.Context, u *net.UnixConn) error {
 	stop := context.AfterFunc(ctx, func() { u.Close() })
 	defer stop()
 	_, err := io.Copy(io.Discard, u)
-	return cmp.Or(ctx.Err(), err)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
 }
 
 // sendDescriptor sends the HandoverDescriptor byte and the file descriptor in one message. It does not change

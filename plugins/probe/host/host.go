@@ -108,7 +108,8 @@ func checkServiceNeeds(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Find
 
 	var found []sdk.Finding
 	for _, need := range f.ServiceNeeds {
-		if f.Scope == sdk.ScopeSystem && (need == sdk.NeedLinger || need == sdk.NeedLogin) {
+		isAboutLogin := need == sdk.NeedLinger || need == sdk.NeedLogin
+		if f.Scope == sdk.ScopeSystem && isAboutLogin {
 			continue // a system service belongs to no login
 		}
 
@@ -247,7 +248,8 @@ func killsAtLogout(settings, user string) bool {
 	if exclude == "as 0" {
 		exclude = `"root"` // the default, see logind.conf(5)
 	}
-	return !strings.Contains(exclude, name) && (only == "as 0" || strings.Contains(only, name))
+	isIncluded := only == "as 0" || strings.Contains(only, name)
+	return isIncluded && !strings.Contains(exclude, name)
 }
 
 func checkDiskAndInodes(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, err error) {

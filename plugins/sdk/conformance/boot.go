@@ -55,7 +55,8 @@ func (t *testService) checkStartsAtBoot(ctx context.Context) error {
 // removeRuntimeDir does what a boot does to the runtime directory of a stopped service, if the agent cannot create it again.
 func (t *testService) removeRuntimeDir(ctx context.Context) (removed bool, err error) {
 	isMadeAtBoot := slices.ContainsFunc(t.rendered.Files, func(f sdk.File) bool { return strings.Contains(f.Path, "/tmpfiles.d/") })
-	if t.spec.Scope != sdk.ScopeSystem || t.spec.User == "root" || !isBelow(t.spec.RuntimeDir, "/run") || isMadeAtBoot {
+	isUnprivilegedSystemService := t.spec.Scope == sdk.ScopeSystem && t.spec.User != "root"
+	if !isUnprivilegedSystemService || !isBelow(t.spec.RuntimeDir, "/run") || isMadeAtBoot {
 		return false, nil
 	}
 

@@ -112,7 +112,8 @@ func (w *auditingHost) Facts(ctx context.Context) (sdk.Facts, error) {
 
 func (w *auditingHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	w.countCall()
-	if w.phase == sdk.PhaseUnconfirmed && (c.AsRoot || len(c.Stdin) > 0 || !w.pluginDesc.Allows(c.Argv)) {
+	needsConfirmation := c.AsRoot || len(c.Stdin) > 0 || !w.pluginDesc.Allows(c.Argv)
+	if w.phase == sdk.PhaseUnconfirmed && needsConfirmation {
 		w.mu.Lock()
 		w.deniedCommands = append(w.deniedCommands, fmt.Sprintf("%q", c.Argv))
 		w.mu.Unlock()

@@ -94,7 +94,8 @@ func (c *Conn) HungUp(err error) *HungUp {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	text := err.Error()
-	if c.sawVersionLine || (!strings.HasSuffix(text, "EOF") && !strings.Contains(text, "connection reset")) {
+	wasClosed := strings.HasSuffix(text, "EOF") || strings.Contains(text, "connection reset")
+	if c.sawVersionLine || !wasClosed {
 		return nil
 	}
 	lines := strings.FieldsFunc(strings.ToValidUTF8(string(c.firstBytes), "?"), func(r rune) bool { return r == '\n' || r == '\r' })

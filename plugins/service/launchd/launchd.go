@@ -89,7 +89,8 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	}
 
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"launchctl", "version"}})
-	if errors.Is(err, fs.ErrNotExist) || (err == nil && r.Exit != 0) {
+	isBroken := err == nil && r.Exit != 0
+	if errors.Is(err, fs.ErrNotExist) || isBroken {
 		return sdk.Detection{Reason: "launchctl is missing or does not work"}, nil
 	}
 	if err != nil {
@@ -166,7 +167,8 @@ func checkSpec(s sdk.Spec) error {
 
 	for _, n := range inLabel {
 		badStart := strings.HasPrefix(n, ".") || strings.HasPrefix(n, "-")
-		if n == "" || len(n) > 63 || badStart || strings.Trim(n, alphanumerics+"._-") != "" {
+		badLength := n == "" || len(n) > 63
+		if badLength || badStart || strings.Trim(n, alphanumerics+"._-") != "" {
 			return bad("name %q", n)
 		}
 	}

@@ -132,7 +132,8 @@ func checkSpec(s sdk.Spec) error {
 	}
 
 	// The script cannot change the account. For root, the scopes differ only in their directories.
-	if s.Scope != sdk.ScopeUser && (s.Scope != sdk.ScopeSystem || s.User != "root") {
+	isSystemAsRoot := s.Scope == sdk.ScopeSystem && s.User == "root"
+	if s.Scope != sdk.ScopeUser && !isSystemAsRoot {
 		return fmt.Errorf("%w: scope %q; the plugin supports only user scope, except for root", sdk.ErrUnsupported, s.Scope)
 	}
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"fleet.example/fleet/plugins/sdk"
@@ -156,7 +157,8 @@ func enablePresetFile(unit string) sdk.File {
 // unitUser returns the value of User=. It uses the user ID instead of the name if the name consists only of digits,
 // which systemd would mistake for an ID, or contains a space, which older systemd versions reject.
 func unitUser(f sdk.Facts, s sdk.Spec) string {
-	if s.User == f.User && (strings.Trim(s.User, "0123456789") == "" || strings.Contains(s.User, " ")) {
+	nameIsUnusable := strings.Trim(s.User, "0123456789") == "" || strings.Contains(s.User, " ")
+	if s.User == f.User && nameIsUnusable {
 		return fmt.Sprint(f.UID)
 	}
 	return escapeSpecifiers(s.User)
@@ -243,8 +245,7 @@ func checkAccountName(u string) error {
 
 func isUnitFileSafe(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
-		control := r < 0x20 || (r >= 0x7f && r < 0xa0)
-		return control || r == '\u2028' || r == '\u2029'
+		return unicode.IsControl(r) || r == '\u2028' || r == '\u2029'
 	})
 }
 
