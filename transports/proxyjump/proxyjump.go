@@ -153,7 +153,8 @@ func (r *route) dialAndLogIn(ctx context.Context, i int, l *jumpHostLink, algori
 		// Try again only if the server hung up and the connection did not come from a ProxyCommand. A
 		// ProxyCommand cannot be retried, because its exit is reported to the host process as a lost hop.
 		hung := new(sshlogin.HungUp)
-		return errors.As(err, &hung) && (i > 0 || r.target.Proxy.Command == "")
+		usesProxyCommand := i == 0 && r.target.Proxy.Command != ""
+		return errors.As(err, &hung) && !usesProxyCommand
 	}, func(err error) {
 		r.transportHost.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", userAtHostPort(hop), err))
 	})

@@ -95,7 +95,9 @@ func (r resolver) lookup(ctx context.Context, family, host string, limit time.Du
 			}
 		case a := <-answers:
 			running--
-			reason = cmp.Or(reason, a.err)
+			if reason == nil {
+				reason = a.err
+			}
 			before := len(known)
 			known = appendNew(known, a.addrs...)
 			found(known[before:])
@@ -160,7 +162,11 @@ func parseGetent(output, family string) (addrs []netip.Addr) {
 		if len(fields) < 2 {
 			continue
 		}
-		if ip, err := netip.ParseAddr(fields[0]); err == nil && (family == "ip" || ip.Unmap().Is4() == (family == "ip4")) {
+		ip, err := netip.ParseAddr(fields[0])
+		if err != nil {
+			continue
+		}
+		if family == "ip" || ip.Unmap().Is4() == (family == "ip4") {
 			addrs = appendNew(addrs, ip)
 		}
 	}
