@@ -47,7 +47,8 @@ func (a *API) classConcurrencyLimit(class callerClass) int64 {
 // excludes failures that a client can cause by disconnecting or sending slowly.
 func mayHaveLostCheckIn(rt *Route, c *call, err error) bool {
 	isCheckIn := rt.Path == wire.PathCheckIn || rt.Path == wire.PathCertificate
-	return isCheckIn && (c.isMachineClass || err == errReplicaCutOff) && c.ctx().Err() == nil
+	mayBeFromMachine := c.isMachineClass || err == errReplicaCutOff
+	return isCheckIn && mayBeFromMachine && c.ctx().Err() == nil
 }
 
 // RecordShedConnection records that the plane has closed a machine's connection because of overload.

@@ -75,7 +75,7 @@ func (a *API) handleCheckIn(c *call) error {
 		},
 	})
 
-	c.retiringUseAttributed = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
+	c.retiringUseAttributed = did.Validity.IsAccepted() || did.Validity == machinecred.Behind
 	if err != nil {
 		if !errors.As(err, new(*store.RateLimitError)) {
 			a.metrics.checkInsFailed.Inc()
@@ -192,8 +192,11 @@ func parseCheckInEnvelope(c *call) (machine.CheckIn, error) {
 
 // needsFullAnswer reports whether the answer to a check-in has anything that a wire.ShortCheckInAnswer cannot hold.
 func (a *API) needsFullAnswer(c *call, did *store.CheckInResult) bool {
-	return did.HasOrders || did.DiskForgot || did.PendingRequests != (machine.PendingRequests{}) ||
-		len(a.appendVersionsToFetch(c.checkInAnswerBuf[:0], c.gateTokenUse.Version, did.ReportedMaterialVersions)) > 0
+	if did.HasOrders || did.DiskForgot || did.PendingRequests != (machine.PendingRequests{}) {
+		return true
+	}
+	toFetch := a.appendVersionsToFetch(c.checkInAnswerBuf[:0], c.gateTokenUse.Version, did.ReportedMaterialVersions)
+	return len(toFetch) > 0
 }
 
 func writeShortAnswer(c *call, answer wire.ShortCheckInAnswer) {

@@ -50,7 +50,8 @@ func (a *API) recordRetiringGateUse(rt *Route, c *call) {
 // after they verify the machine's credential. The check-in handler is the exception, because Store.CheckIn records
 // the use itself.
 func (a *API) attributeRetiringUse(c *call, id string, s machinecred.Validity) {
-	if (!c.gateTokenUse.Retiring && !c.usedRetiringURL) || s == machinecred.Unknown || s == machinecred.Revoked {
+	usedRetiring := c.gateTokenUse.Retiring || c.usedRetiringURL
+	if !usedRetiring || s == machinecred.Unknown || s == machinecred.Revoked {
 		return
 	}
 	// Do not record a use of the retiring URL here. That is recorded when one of the machine's check-ins reports the

@@ -17,7 +17,8 @@ const maxImageKey = 128
 // opens only the second route, and only for its own machine. Once the admission is used or deleted, the file's credential
 // gets nothing there but that news.
 func (a *API) acceptsJoinToken(rt *Route, c *call, value string) (bool, error) {
-	if !wire.IsJoinToken(value) || (rt.Path != wire.PathEnrollImage && rt.Path != wire.PathRotate) {
+	isJoinRoute := rt.Path == wire.PathEnrollImage || rt.Path == wire.PathRotate
+	if !wire.IsJoinToken(value) || !isJoinRoute {
 		return false, nil
 	}
 
@@ -30,7 +31,8 @@ func (a *API) acceptsJoinToken(rt *Route, c *call, value string) (bool, error) {
 	}
 
 	caller, _ := a.identifyMachine(c.r)
-	return admitted == "" || (rt.Path == wire.PathRotate && caller == admitted), nil
+	isOwnRotation := rt.Path == wire.PathRotate && caller == admitted
+	return admitted == "" || isOwnRotation, nil
 }
 
 // joinTokenDigest returns the digest of the request's join token. It returns zero if there is none.

@@ -108,7 +108,8 @@ func (a *API) resolveNames(c *call, req wire.ResolveRequest) error {
 	}
 
 	number, err := strconv.ParseInt(above, 10, 64)
-	if above != "" && (err != nil || !req.IncludeSigners) {
+	canFilter := err == nil && req.IncludeSigners
+	if above != "" && !canFilter {
 		return badRequestf(`"list_above" must be a number and requires "signers"`)
 	}
 
@@ -126,7 +127,8 @@ func (a *API) resolveNames(c *call, req wire.ResolveRequest) error {
 						found.Signers = r.ReportedSigners()
 						found.Signers.CheckInAgeS = found.Machine.LastCheckAgeS
 					}
-					if above != "" && (found.Signers.TeamReport == nil || found.Signers.TeamReport.ListNumber <= number) {
+					hasLaterList := func() bool { return found.Signers.TeamReport != nil && found.Signers.TeamReport.ListNumber > number }
+					if above != "" && !hasLaterList() {
 						return nil
 					}
 					return add(found)

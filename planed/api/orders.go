@@ -27,6 +27,8 @@ func isDigest(s string) bool {
 }
 
 func checkOrderSubmission(s *wire.OrderSubmission, now time.Time) error {
+	waitsForOthers := s.Alone || s.InTurn
+	startIsInRange := s.NotBefore.Unix() >= 0 && s.NotBefore.Before(s.ExpiresAt.Time)
 	switch {
 	case !wire.IsMachineID(s.MachineID):
 		return badRequestf("%.64q is not a machine ID", s.MachineID)
@@ -44,9 +46,9 @@ func checkOrderSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return badRequestf(`"window" must have the form 02:00-04:00`)
 	case s.IsRelay && !s.Repair:
 		return badRequestf(`"meeting" requires "repair"`)
-	case s.Repair && (s.Alone || s.InTurn):
+	case s.Repair && waitsForOthers:
 		return badRequestf("a repair order cannot wait for other orders")
-	case !s.NotBefore.IsZero() && (s.NotBefore.Unix() < 0 || !s.NotBefore.Before(s.ExpiresAt.Time)):
+	case !s.NotBefore.IsZero() && !startIsInRange:
 		return badRequestf(`"not_before" must be between 1970 and the expiry of the order`)
 	case !now.Before(s.ExpiresAt.Time):
 		return badRequestf("the order has expired: it was valid until %s, and the time on the plane is %s", s.ExpiresAt, wire.Time{Time: now})
@@ -60,7 +62,7 @@ func checkOrderSubmission(s *wire.OrderSubmission, now time.Time) error {
 // submitOrder handles POST /v1/orders. The plane accepts orders from every person for every machine,
 // because the machine itself decides whose signatures it accepts (R37).
 func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
-	if s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero() {
+	if order.NeedsBatchAwarePlane(&s) {
 		return badRequestf(`only %s accepts "in_turn", "repair", "not_before" and "window"`, wire.PathBatches)
 	}
 
@@ -284,10 +286,11 @@ func (a *API) cancelOrder(c *call) error {
 
 // dismissFailedOrders handles POST /v1/orders/dismissals.
 func (a *API) dismissFailedOrders(c *call, d wire.Dismissal) error {
+	namesBatch := wire.CheckName(d.Submitter) == nil && wire.IsOrderID(d.BatchID)
 	switch {
 	case d.All && d.Submitter+d.BatchID != "":
 		return badRequestf(`cannot use "all" with "submitter" or "batch"`)
-	case !d.All && (wire.CheckName(d.Submitter) != nil || !wire.IsOrderID(d.BatchID)):
+	case !d.All && !namesBatch:
 		return badRequestf(`without "all", "submitter" must be a user name and "batch" a batch ID`)
 	case d.MachineID != "" && !wire.IsMachineID(d.MachineID):
 		return badRequestf("%.64q is not a machine ID", d.MachineID)

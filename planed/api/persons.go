@@ -20,7 +20,8 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 		CreatedAt: wire.Time{Time: p.CreatedAt}, LastLogin: wire.TimeOrNil(p.LastLogin), Sessions: p.SessionCount,
 		Keys: make([]wire.PersonKey, 0, len(p.Keys)), TokenNames: p.TokenNames,
 	}
-	if v.TokenNames == nil || (!c.requester().HasOwnerRole && p.Name != c.principal.Person) {
+	maySeeTokens := c.requester().HasOwnerRole || p.Name == c.principal.Person
+	if v.TokenNames == nil || !maySeeTokens {
 		v.TokenNames = []string{}
 	}
 
@@ -192,8 +193,9 @@ const maxSignerOn = 1000
 // addOwnedAndSignerMachines adds two facts to the response "out": how many machines a locked or removed person still owns, and
 // which machines still accept orders signed with one of the given keys.
 func (a *API) addOwnedAndSignerMachines(c *call, person string, keys []string, out *wire.PersonChanged) error {
+	lostAccess := out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved
 	return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
-		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {
+		if r.Owner == person && lostAccess {
 			out.StillOwnedMachines++
 		}
 

@@ -27,7 +27,8 @@ func (c *call) setRollbackReceiptHeader() {
 		return
 	}
 	issue := c.receiptIssuer.RecentReceipt
-	if c.needsLatestReceipt || (c.principal.Kind != "" && c.r.Method != http.MethodGet) {
+	mayBeChangeByUser := c.principal.Kind != "" && c.r.Method != http.MethodGet
+	if c.needsLatestReceipt || mayBeChangeByUser {
 		issue = c.receiptIssuer.RefreshReceipt
 	}
 	if text, err := issue(c.ctx()); err == nil && text != c.r.Header.Get(wire.HeaderReceipt) {

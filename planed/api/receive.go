@@ -52,7 +52,9 @@ func (a *API) authenticateAndReadBody(rt *Route, c *call) error {
 		return nil
 	}
 
-	if (rt.Caller == Machine || rt.Caller == UngatedMachine) && (c.r.ContentLength > authFirstBodyBytes || c.r.ContentLength < 0) {
+	isMachineRoute := rt.Caller == Machine || rt.Caller == UngatedMachine
+	mayBeLarge := c.r.ContentLength > authFirstBodyBytes || c.r.ContentLength < 0
+	if isMachineRoute && mayBeLarge {
 		if id, by := a.identifyMachine(c.r); !a.Store.KnowsCredential(id, by) {
 			if rt.Path == wire.PathCheckIn {
 				a.metrics.checkInsByValidity[machinecred.Unknown].Inc()

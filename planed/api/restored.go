@@ -107,7 +107,8 @@ func planOwnerPromotion(persons []store.PersonInfo, name string, key store.Acces
 	}
 
 	for _, p := range persons {
-		if p.Name != name || (p.Role == wire.RoleOwner && p.LockedAt.IsZero()) {
+		isActiveOwner := p.Role == wire.RoleOwner && p.LockedAt.IsZero()
+		if p.Name != name || isActiveOwner {
 			continue
 		}
 

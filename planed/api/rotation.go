@@ -47,7 +47,8 @@ func (a *API) getRotation(c *call) error {
 	if err != nil {
 		return err
 	}
-	if c.mayControlRotation(e.SettingKind) && a.RotatableURL != nil && e.SettingKind == wire.MaterialURL && a.RotatableURL.RecordOwnerReachedHost(c.r.Host) {
+	rotatesURL := a.RotatableURL != nil && e.SettingKind == wire.MaterialURL
+	if rotatesURL && c.mayControlRotation(e.SettingKind) && a.RotatableURL.RecordOwnerReachedHost(c.r.Host) {
 		e.Kick()
 	}
 
@@ -70,7 +71,10 @@ func (a *API) getRotation(c *call) error {
 // mayControlRotation reports whether the caller may start, advance or abort a rotation. Only owners may, and their tokens only for
 // the gate token. A machine that misses a new URL or root can be lost, so that decision needs a person.
 func (c *call) mayControlRotation(kind string) bool {
-	return c.principal.Role == wire.RoleOwner && (c.principal.Kind == "person" || kind == wire.MaterialGate)
+	if c.principal.Role != wire.RoleOwner {
+		return false
+	}
+	return c.principal.Kind == "person" || kind == wire.MaterialGate
 }
 
 // controlRotation handles POST /v1/rotations/{kind}.
@@ -139,7 +143,9 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 		if req.MaxDrillS != 0 {
 			b.DrillDuration = time.Duration(req.MaxDrillS * float64(time.Second))
 		}
-		if b.DrillDuration <= 0 || b.DrillDuration > maxDrillDuration || (req.MaxDrillS != 0 && !req.Drill) {
+		isInRange := b.DrillDuration > 0 && b.DrillDuration <= maxDrillDuration
+		lacksDrill := req.MaxDrillS != 0 && !req.Drill
+		if !isInRange || lacksDrill {
 			return nil, badRequestf("drill_s sets the length of a drill: it requires drill=true and must be at most %d seconds", int(maxDrillDuration.Seconds()))
 		}
 

@@ -150,10 +150,11 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 
 		s.setErr(err)
 		var retry <-chan time.Time
+		mayHaveMore := diverged || len(log.Entries) > 0
 		switch {
 		case err != nil:
 			more, retry = nil, time.After(retryDelay)
-		case (diverged || len(log.Entries) > 0) && len(s.reopenRequests) == 0:
+		case mayHaveMore && len(s.reopenRequests) == 0:
 			continue
 		}
 

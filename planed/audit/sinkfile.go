@@ -164,7 +164,10 @@ func createNextFile(path string, previous *os.File, line []byte) (*os.File, erro
 	if err = copyAccess(previous, f); err == nil {
 		_, err = f.Write(line)
 	}
-	if err = cmp.Or(err, f.Sync()); err != nil {
+	if syncErr := f.Sync(); err == nil {
+		err = syncErr
+	}
+	if err != nil {
 		f.Close()
 		discardNextFile(path)
 		return nil, err
@@ -174,9 +177,12 @@ func createNextFile(path string, previous *os.File, line []byte) (*os.File, erro
 
 // copyAccess copies a file's group, mode and ACL. A log shipper may depend on them, so it fails if a group would lose access.
 func copyAccess(from, to *os.File) error {
-	want, wantErr := from.Stat()
-	got, gotErr := to.Stat()
-	if err := cmp.Or(wantErr, gotErr); err != nil {
+	want, err := from.Stat()
+	if err != nil {
+		return err
+	}
+	got, err := to.Stat()
+	if err != nil {
 		return err
 	}
 

@@ -152,7 +152,8 @@ func (d Dir) prune() error {
 		isRecent := unvisited <= MaxBackups
 		isDaily := firstOfDay[dayOf(old)] == old.Name() && len(firstOfDay) <= MaxBackups
 		unvisited--
-		if (isRecent || isDaily) && total <= free {
+		isWanted := isRecent || isDaily
+		if isWanted && total <= free {
 			continue
 		}
 

@@ -95,7 +95,7 @@ func overwriteAndRename(reserve, target string, write func(*os.File) error) erro
 		return fmt.Errorf("another export is using it: %w", err)
 	}
 	opened, statErr := f.Stat()
-	if named, err := os.Lstat(reserve); cmp.Or(statErr, err) != nil || !os.SameFile(opened, named) {
+	if named, err := os.Lstat(reserve); statErr != nil || err != nil || !os.SameFile(opened, named) {
 		return errors.New("another export has used it")
 	}
 

@@ -28,12 +28,14 @@ func databaseLostFlag(into *bool) command.Flag {
 
 func (opts *setupOptions) checkRestoreFlags(c *command.Call) error {
 	from := opts.restore
+	createsAccess := opts.NewRecoveryKey || opts.NewInvitation || opts.OwnerToInvite != ""
+	choosesReplay := from.AuditFile != "" || from.SkipReplay
 	switch given := c.FirstGivenFlag(opts.restoreFlags()); {
 	case from.BackupFile == "" && given != "":
 		return fault.Usagef("--%s requires --restore", strings.TrimLeft(given, "-"))
-	case from.BackupFile != "" && (opts.NewRecoveryKey || opts.NewInvitation || opts.OwnerToInvite != ""):
+	case from.BackupFile != "" && createsAccess:
 		return fault.Usagef("--restore cannot be used with --new-recovery-key, --new-invitation or --owner")
-	case from.AuditFile != "" && from.SkipReplay, opts.unpackDir != "" && (from.AuditFile != "" || from.SkipReplay):
+	case from.AuditFile != "" && from.SkipReplay, opts.unpackDir != "" && choosesReplay:
 		return fault.Usagef("use only one of --replay-audit, --accept-lost-deletions and --unpack")
 	}
 	return nil

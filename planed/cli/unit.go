@@ -16,7 +16,9 @@ import (
 func systemdSandboxHint(err error) string {
 	const add = "run systemctl edit planed, and add the following to the [Service] section:\n"
 	denied, missing := errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist)
-	if op, ok := errors.AsType[*net.OpError](err); ok && denied && op.Op == "listen" && op.Net == "tcp" {
+	op, isNetError := errors.AsType[*net.OpError](err)
+	isTCPListen := isNetError && op.Op == "listen" && op.Net == "tcp"
+	if isTCPListen && denied {
 		return "for a port below 1024, " + add + "AmbientCapabilities=CAP_NET_BIND_SERVICE\nCapabilityBoundingSet=CAP_NET_BIND_SERVICE"
 	}
 

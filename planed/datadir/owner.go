@@ -52,7 +52,10 @@ func rootOwnedFiles(dir string) map[string]fs.FileInfo {
 // directory's owner could hard-link a system file into the directory and trick PrepareChownOfNewFiles into handing it over.
 func isRootOwnedSingleLink(st fs.FileInfo) bool {
 	sys, ok := st.Sys().(*syscall.Stat_t)
-	return ok && st.Mode().IsRegular() && sys.Uid == 0 && sys.Nlink == 1
+	if !ok {
+		return false
+	}
+	return st.Mode().IsRegular() && sys.Uid == 0 && sys.Nlink == 1
 }
 
 func chownRootFile(path string, uid, gid int) error {

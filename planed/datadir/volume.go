@@ -17,7 +17,8 @@ func makePrivate(dir string) error {
 	}
 	err = os.Chmod(dir, 0o700)
 	owner, ok := st.Sys().(*syscall.Stat_t)
-	if err == nil || (ok && owner.Uid == 0 && st.Mode().Perm()&0o002 == 0) {
+	isRootsVolume := ok && owner.Uid == 0 && st.Mode().Perm()&0o002 == 0
+	if err == nil || isRootsVolume {
 		return nil
 	}
 	return fmt.Errorf("cannot restrict access to %s: %w", dir, err)
@@ -61,7 +62,8 @@ func removeGroupAccess(path string, group uint32) {
 	}
 
 	owner, ok := st.Sys().(*syscall.Stat_t)
-	if ok && int(owner.Uid) == os.Geteuid() && owner.Gid == group && st.Mode().Perm()&0o067 == 0o060 {
+	isOwnFileInGroup := ok && int(owner.Uid) == os.Geteuid() && owner.Gid == group
+	if isOwnFileInGroup && st.Mode().Perm()&0o067 == 0o060 {
 		f.Chmod(st.Mode().Perm() &^ 0o070)
 	}
 }

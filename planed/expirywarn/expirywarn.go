@@ -74,7 +74,8 @@ func (w *Watch) Expiring(ctx context.Context, by machine.Requester, now time.Tim
 	for _, t := range tokens {
 		visible := by.HasOwnerRole || t.Owner == by.Person
 		isLongLived := t.ExpiresAt.Sub(t.CreatedAt) > shortTokenLifetime
-		if visible && isLongLived && now.Before(t.ExpiresAt) && isWarningDue(t.CreatedAt, t.ExpiresAt, now, warningPeriod) {
+		expiresSoon := now.Before(t.ExpiresAt) && isWarningDue(t.CreatedAt, t.ExpiresAt, now, warningPeriod)
+		if visible && isLongLived && expiresSoon {
 			soon = append(soon, wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
 		}
 	}

@@ -267,7 +267,8 @@ func (g *Gate) FilesRecentlyReverted() bool {
 	}
 
 	accepted := g.accepted.Load().versions
-	isReplaced := accepted[0] > revert.highestVersion && (accepted[1] == 0 || accepted[1] > revert.highestVersion)
+	secondaryIsOld := accepted[1] != 0 && accepted[1] <= revert.highestVersion
+	isReplaced := accepted[0] > revert.highestVersion && !secondaryIsOld
 	return !isReplaced
 }
 
@@ -370,7 +371,8 @@ func (g *Gate) HoldsOnlyVersion(version int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	h := g.loaded
-	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.needsRewrite
+	isPrimary := h.primary != nil && h.primary.version == version
+	return isPrimary && h.secondary == nil && !h.needsRewrite
 }
 
 // addReadOnlyFSHint adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The remedy

@@ -34,7 +34,13 @@ func (a AdvanceAdmission) isExpired(now time.Time) bool {
 
 // refusesCredential reports whether an unused admission keeps a secret with this validity from ordinary requests.
 func (a AdvanceAdmission) refusesCredential(s machinecred.Validity, now time.Time) bool {
-	return (a.IsUnused() && s == machinecred.Current) || (a.isExpired(now) && s == machinecred.Next)
+	switch s {
+	case machinecred.Current:
+		return a.IsUnused()
+	case machinecred.Next:
+		return a.isExpired(now)
+	}
+	return false
 }
 
 func (a AdvanceAdmission) view(now time.Time) *wire.MachineAdmission {

@@ -36,7 +36,9 @@ func (r *Row) AddRequest(by Requester, req Request, now time.Time) ([]audit.Even
 	var replaces bool
 	switch req.Kind {
 	case wire.RequestLogs:
-		at, replaces = &r.PendingRequests.LogsRequestedAt, cmp.Or(req.LogLines, wire.DefaultLogLines) > cmp.Or(r.PendingRequests.LogLines, wire.DefaultLogLines)
+		wanted := cmp.Or(req.LogLines, wire.DefaultLogLines)
+		pending := cmp.Or(r.PendingRequests.LogLines, wire.DefaultLogLines)
+		at, replaces = &r.PendingRequests.LogsRequestedAt, wanted > pending
 	case wire.RequestProbe:
 		at, replaces = &r.PendingRequests.ProbeRequestedAt, true // always replace a pending request: its probes may already have run
 	case wire.RequestRotate:

@@ -41,7 +41,7 @@ func (r *Row) AuthorizeCertificate(c CertRequest) (did RotationOutcome, ev []aud
 	keys := r.Credential.MTLS
 	var changed bool
 	did.PresentedValidity, changed, err = r.Credential.AuthorizeCertificate(c.BearerDigest, c.ClientCertKeyDigest, c.NewKeyDigest)
-	if err != nil || (did.PresentedValidity != machinecred.Current && did.PresentedValidity != machinecred.Next) {
+	if err != nil || !did.PresentedValidity.IsAccepted() {
 		return did, nil, err
 	}
 
@@ -77,7 +77,9 @@ func (r *Row) stageBearerSwitch(c CertRequest) (did RotationOutcome, ev []audit.
 	trial := r.Credential
 	validity, changed, err := trial.AuthorizeCertificate(c.BearerDigest, secret.Digest{}, c.NewKeyDigest)
 	asked := r.bearerSwitchRequestedAt()
-	if err != nil || validity != machinecred.Current || changed || asked.IsZero() || !asked.Equal(c.SwitchToBearer.RequestedAt) {
+	isAuthorized := err == nil && validity == machinecred.Current && !changed
+	answersRequest := !asked.IsZero() && asked.Equal(c.SwitchToBearer.RequestedAt)
+	if !isAuthorized || !answersRequest {
 		return RotationOutcome{PresentedValidity: machinecred.Unknown}, nil, err
 	}
 	if ev, err = r.stageCredential(c.SwitchToBearer.NewGeneration, c.SwitchToBearer.NewTokenDigest, c.At); err != nil {

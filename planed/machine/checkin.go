@@ -77,7 +77,7 @@ type CheckInOutcome struct {
 func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 	validity, events, changed := r.RecordCredentialUse(c.Presented, c.At)
 	h := CheckInOutcome{Validity: validity, Events: events, RowChanged: changed}
-	if validity != machinecred.Current && validity != machinecred.Next {
+	if !validity.IsAccepted() {
 		return h
 	}
 
@@ -150,7 +150,8 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	boot := SanitizeShortText(b.BootID)
 	if boot != t.BootID {
 		// An older agent in between may have spelled the same boot differently. Two copies of a disk also count alike.
-		t.DiskForgotWrites = b.BootCount != 0 && b.BootCount == t.Boots && boot != t.CountedBootID && !r.CloneSuspected
+		repeatsBootCount := b.BootCount != 0 && b.BootCount == t.Boots
+		t.DiskForgotWrites = repeatsBootCount && boot != t.CountedBootID && !r.CloneSuspected
 	}
 	if b.BootCount != 0 {
 		t.Boots, t.CountedBootID = b.BootCount, boot
@@ -206,8 +207,13 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 // validCapacity returns c, or nil if c has an impossible value.
 func validCapacity(c *wire.Capacity) *wire.Capacity {
 	const most = 1 << 20
-	if c == nil || min(c.CPUs, c.Sessions, c.Orders) < 0 || max(c.CPUs, c.Sessions, c.Orders) > most ||
-		c.Load < 0 || c.Load > most || min(c.MemoryBytes, c.DiskBytes) < 0 {
+	if c == nil {
+		return nil
+	}
+
+	isNegative := min(c.CPUs, c.Sessions, c.Orders) < 0 || c.Load < 0 || min(c.MemoryBytes, c.DiskBytes) < 0
+	isTooLarge := max(c.CPUs, c.Sessions, c.Orders) > most || c.Load > most
+	if isNegative || isTooLarge {
 		return nil
 	}
 	return c
@@ -349,13 +355,7 @@ func NameFromHostname(host string) string {
 }
 
 func trimNameSeparators(s string) string {
-	for s != "" && (s[0] == '-' || s[0] == '_') {
-		s = s[1:]
-	}
-	for s != "" && (s[len(s)-1] == '-' || s[len(s)-1] == '_') {
-		s = s[:len(s)-1]
-	}
-	return s
+	return strings.Trim(s, "-_")
 }
 
 // sanitizeText sanitizes free-form text from a machine for storage and display.

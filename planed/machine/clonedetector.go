@@ -34,7 +34,10 @@ const cloneSwitches = 3
 type chain struct{ instanceHash, issuedMark, echoedMark uint64 }
 
 func (c chain) isContinuedBy(run, echo uint64) bool {
-	return c.instanceHash == run && echo != 0 && (echo == c.issuedMark || echo == c.echoedMark)
+	if c.instanceHash != run || echo == 0 {
+		return false
+	}
+	return echo == c.issuedMark || echo == c.echoedMark
 }
 
 // Observe records an accepted check-in. "echo" is the mark that the check-in echoed, and "given" is the new mark in the
@@ -84,7 +87,8 @@ type CheckInSequence struct {
 // snapshot and is counting on from there.
 func (s *CheckInSequence) ObserveLate(run string, seq uint64) bool {
 	r := fnvHash(run)
-	if s.instanceHash == r && seq < s.lastInOrderSeq && (s.lastLateSeq == 0 || seq <= s.lastLateSeq) {
+	passesEarlierLateOne := s.lastLateSeq != 0 && seq > s.lastLateSeq
+	if s.instanceHash == r && seq < s.lastInOrderSeq && !passesEarlierLateOne {
 		s.lastLateSeq = seq
 		return true
 	}

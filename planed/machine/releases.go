@@ -12,7 +12,10 @@ import (
 func sanitizeReleases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 	for _, r := range reported {
 		known := slices.ContainsFunc(kept, func(other wire.MachineRelease) bool { return other.Name == r.Name })
-		if len(kept) < wire.MaxReleases && !known && r.Check() == nil && !r.IsRemoval() {
+		if known || len(kept) >= wire.MaxReleases {
+			continue
+		}
+		if r.Check() == nil && !r.IsRemoval() {
 			kept = append(kept, r)
 		}
 	}

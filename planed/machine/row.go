@@ -449,7 +449,7 @@ func (r *Row) MakeTombstone(by Requester, now time.Time) ([]audit.Event, error) 
 func (r *Row) StageRotation(by PresentedCredential, generation int64, digest secret.Digest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
 	s, ev, used := r.RecordCredentialUse(by, now)
 	did.PresentedValidity = s
-	if s != machinecred.Current && s != machinecred.Next {
+	if !s.IsAccepted() {
 		return did, nil, nil
 	}
 	staged, err := r.stageCredential(generation, digest, now)
@@ -553,7 +553,8 @@ func (r *Row) actor() string { return "machine:" + r.ID }
 
 func (r *Row) event(now time.Time, actor, action string, detail map[string]string) audit.Event {
 	for k, v := range detail {
-		if v == "" && (k == "name" || k == "from") {
+		isOptional := k == "name" || k == "from"
+		if isOptional && v == "" {
 			delete(detail, k)
 		}
 	}

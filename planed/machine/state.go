@@ -67,7 +67,8 @@ func (t Traits) State(presence string) State {
 		s.Readiness = wire.Ready
 	}
 
-	s.AcceptsWork = !s.CloneSuspected && presence == wire.Present && s.Lifecycle == wire.LifecycleRunning && s.Readiness == wire.Ready
+	isUp := presence == wire.Present && s.Lifecycle == wire.LifecycleRunning
+	s.AcceptsWork = isUp && s.Readiness == wire.Ready && !s.CloneSuspected
 	return s
 }
 

@@ -118,13 +118,17 @@ const (
 	Barred  // the secret is correct, but the machine must use mutual TLS; gets the same 401 as Unknown
 )
 
+// IsAccepted reports whether the secret or key authenticates the machine.
+func (v Validity) IsAccepted() bool { return v == Current || v == Next }
+
 // ClassifySecret classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
 // even a correct secret is Barred, unless it is the new secret that the machine staged to switch back to bearer
 // authentication.
 func (r *Row) ClassifySecret(presented secret.Digest) Validity {
 	s := r.classifyIgnoringMTLS(presented)
 	movesToBearer := s == Next && r.MTLS.RequestedKind == Bearer
-	if !r.MTLS.Enabled || s == Unknown || s == Revoked || movesToBearer {
+	isInvalid := s == Unknown || s == Revoked
+	if !r.MTLS.Enabled || isInvalid || movesToBearer {
 		return s
 	}
 	return Barred

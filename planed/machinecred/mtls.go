@@ -97,7 +97,7 @@ func (r *Row) AuthorizeCertificate(bearer, presentedKey, key secret.Digest) (s V
 	default:
 		h := r.ClassifyKey(presentedKey)
 		switch {
-		case k.Enabled && (h == Current || h == Next):
+		case k.Enabled && h.IsAccepted():
 		case !k.Enabled && k.RequestedKind == MutualTLS:
 		default:
 			return Barred, false, nil

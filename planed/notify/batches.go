@@ -40,7 +40,8 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	}
 
 	doc, err := n.Store.Batch(ctx, name.submitter, name.id, asOwner, now)
-	if errors.Is(err, store.ErrNotFound) || (err == nil && doc.Size < 2) {
+	isSingleOrder := err == nil && doc.Size < 2
+	if errors.Is(err, store.ErrNotFound) || isSingleOrder {
 		return nil, nil
 	}
 	if err != nil {
@@ -63,7 +64,9 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 
 	// An order that has expired has no end until the store has noticed that.
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
-		return o.EndedAt.IsZero() || o.Extra.RetryRound != doc.Round || !o.NeedsAttention(now) || o.Extra.FailureResolved
+		endedInThisRound := !o.EndedAt.IsZero() && o.Extra.RetryRound == doc.Round
+		isUnresolved := o.NeedsAttention(now) && !o.Extra.FailureResolved
+		return !endedInThisRound || !isUnresolved
 	})
 	if len(failed) > 0 {
 		b.firstFailure = slices.MinFunc(failed, func(x, y *order.Order) int {

@@ -244,7 +244,8 @@ func (n *Notifier) markReadyOrPostpone(ctx context.Context, c condition, s *pend
 	}
 
 	begins := n.isProblemStart(c)
-	endsSilently := !begins && (c.kind == cloned || c.kind == stuck)
+	hasNoRecoveryMessage := c.kind == cloned || c.kind == stuck
+	endsSilently := !begins && hasNoRecoveryMessage
 	if row == nil || endsSilently {
 		s.readyAt = time.Time{}
 		n.markReported(c)

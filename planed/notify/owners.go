@@ -13,7 +13,8 @@ import (
 )
 
 func isNewOwner(e wire.AuditEntry) bool {
-	return (e.Action == "person.create" || e.Action == "person.role") && e.Detail["role"] == wire.RoleOwner
+	setsRole := e.Action == "person.create" || e.Action == "person.role"
+	return setsRole && e.Detail["role"] == wire.RoleOwner
 }
 
 // queueNewOwner leaves out the plane's first user, who is setting it up.

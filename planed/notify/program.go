@@ -41,7 +41,11 @@ func (p Program) IsMailOrChat(getenv func(string) string) bool {
 			return format != "json"
 		}
 		hook, err := url.Parse(getenv("NOTIFY_URL"))
-		return err == nil && slices.Contains(chatHosts, hook.Hostname()) && !hook.Query().Has("tpl") && !hook.Query().Has("template")
+		if err != nil {
+			return false
+		}
+		hasTemplate := hook.Query().Has("tpl") || hook.Query().Has("template")
+		return slices.Contains(chatHosts, hook.Hostname()) && !hasTemplate
 	}
 	return false
 }

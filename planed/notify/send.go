@@ -63,7 +63,8 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 func (n *Notifier) isHeld(subjects []string, topic problem) bool {
 	return n.holdBySubject[everyMachine].holdsAllTopics || slices.ContainsFunc(subjects, func(subject string) bool {
 		h := n.holdBySubject[subject]
-		return h.holdsAllTopics || h.heldTopics&topic != 0 || (topic == anyProblem && h.rejectedRecoveryTopics != 0)
+		followsRejectedRecovery := topic == anyProblem && h.rejectedRecoveryTopics != 0
+		return h.holdsAllTopics || h.heldTopics&topic != 0 || followsRejectedRecovery
 	})
 }
 
@@ -89,7 +90,10 @@ func (n *Notifier) holdLaterMessages(m message) {
 // sendIfLeader sends a notification if this replica is still the leader. If it returns false, the caller must try again in
 // each round.
 func (n *Notifier) sendIfLeader(ctx context.Context, doc *wire.Notification, s *pendingEvent) (done bool) {
-	if !n.retry.allowSend(&s.deliveryHistory) || (n.Election != nil && n.Election.TryLead(ctx) != n.leaderTerm) {
+	if !n.retry.allowSend(&s.deliveryHistory) {
+		return false
+	}
+	if n.Election != nil && n.Election.TryLead(ctx) != n.leaderTerm {
 		return false
 	}
 	return n.send(ctx, doc, s)

@@ -68,7 +68,8 @@ func (n *Notifier) reportWaitingSessionsOf(ctx context.Context, id string, now t
 	baseline := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), FinishedUnread: min(counts.FinishedUnread, reported.FinishedUnread)}
 	notices := wire.SessionNoticeCount(doc.Machine.Facts)
 	baselineNotices := min(notices, n.state.ReportedSessionNotices[id]) // a restored disk lowers the total
-	if (counts != baseline || notices != baselineNotices) && !now.Before(s.notBefore) {
+	hasNews := counts != baseline || notices != baselineNotices
+	if hasNews && !now.Before(s.notBefore) {
 		doc.Event = wire.NotifySessions
 		doc.Summary = cmp.Or(doc.Machine.Name, id) + ": " + counts.String()
 		if n.sendIfLeader(ctx, doc, s) {

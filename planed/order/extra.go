@@ -160,8 +160,13 @@ func (o *Order) AssignToSubmitter(submitter string, by machine.Requester) {
 
 // VisibleTo reports whether a user is allowed to see the order, and to cancel it.
 func (o *Order) VisibleTo(by machine.Requester) bool {
-	return by.ManagesAll() || o.SubmittedBy(by) || isSamePerson(by, o.Submitter, Later(o.SubmittedAt, o.Extra.SubmitterNamedAt)) ||
-		(!by.IsLimited && isSamePerson(by, o.MachineOwner, Later(o.SubmittedAt, o.Extra.OwnedAt)))
+	if by.ManagesAll() || o.SubmittedBy(by) {
+		return true
+	}
+	if isSamePerson(by, o.Submitter, Later(o.SubmittedAt, o.Extra.SubmitterNamedAt)) {
+		return true
+	}
+	return !by.IsLimited && isSamePerson(by, o.MachineOwner, Later(o.SubmittedAt, o.Extra.OwnedAt))
 }
 
 // TrustedSubmitters says which of two users who want the same order ID have a key that the machine trusts: the one whose order has
@@ -182,7 +187,8 @@ func (o *Order) MustYieldID(by machine.Requester, trusted TrustedSubmitters, now
 	case wire.OrderCancelled, wire.OrderExpired:
 		return o.TotalClaims == 0 || !trusted.IDHolderTrusted // the machine may have started a signer's order that it has claimed
 	case wire.OrderWaiting:
-		return !trusted.IDHolderTrusted && (trusted.NewcomerTrusted || o.VisibleTo(by))
+		mayTakeOver := trusted.NewcomerTrusted || o.VisibleTo(by)
+		return mayTakeOver && !trusted.IDHolderTrusted
 	}
 
 	return false

@@ -13,10 +13,28 @@ import (
 // NeedsAttention reports whether the order failed in a way that needs attention. An order that a user stopped does not
 // count, unless its undo failed. A successful order counts if files from --fetch are missing.
 func (o *Order) NeedsAttention(now time.Time) bool {
-	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
-		(o.Extra.StopStatus == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
-	return o.LacksFetchedFiles || (o.IsVoidedByRestore() && o.Extra.NeedsDecisionIfVoided) || (o.Failed(now) && !stopped)
+	if o.LacksFetchedFiles {
+		return true
+	}
+	if o.IsVoidedByRestore() && o.Extra.NeedsDecisionIfVoided {
+		return true
+	}
+	return o.Failed(now) && !o.wasStopped()
 }
+
+// wasStopped reports whether the order ended because a user stopped it.
+func (o *Order) wasStopped() bool {
+	switch o.Code {
+	case wire.OrderStopped, wire.OrderKilled:
+		return true
+	case wire.OrderUndone, wire.OrderUnverified:
+		return o.Extra.StopStatus == wire.StopAccepted
+	}
+	return false
+}
+
+// SucceededWithFiles reports whether the order succeeded, and none of the files that it was to fetch are missing.
+func (o *Order) SucceededWithFiles() bool { return o.Succeeded() && !o.LacksFetchedFiles }
 
 // VoidForRestore ends the order for a restore, or for the recovery from a rollback.
 func (o *Order) VoidForRestore(actor string, now time.Time) []audit.Event {
@@ -31,7 +49,10 @@ func (o *Order) IsVoidedByRestore() bool { return wire.IsVoidedByRestore(o.State
 
 // EndedWithoutFailure reports whether the order has ended without a failure, and no late report can change that. It needs no Extra.
 func (o *Order) EndedWithoutFailure() bool {
-	return o.isOutcomeCertain() && !o.Failed(o.EndedAt) && !o.LacksFetchedFiles && !o.IsVoidedByRestore()
+	if o.LacksFetchedFiles || o.IsVoidedByRestore() {
+		return false
+	}
+	return o.isOutcomeCertain() && !o.Failed(o.EndedAt)
 }
 
 // IsResultOutdatedOn reports whether the order's result no longer matters, because its machine is deleted, or has installed the
@@ -42,7 +63,8 @@ func (o *Order) IsResultOutdatedOn(r *machine.Row) bool {
 	}
 	mark := o.Extra.Release
 	return mark != nil && !o.LacksFetchedFiles && slices.ContainsFunc(r.Reported.Releases, func(has wire.MachineRelease) bool {
-		return has.Name == mark.Name && (has.Number > mark.Number || (has.Number == mark.Number && !o.Extra.RepeatsInstalledVersion))
+		installedSince := has.Number == mark.Number && !o.Extra.RepeatsInstalledVersion
+		return has.Name == mark.Name && (has.Number > mark.Number || installedSince)
 	})
 }
 

@@ -76,7 +76,7 @@ func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.T
 		NotBefore: s.NotBefore.UTC(), SubmitterNamedAt: Later(now, by.PersonCreatedAt)}
 	extra.Window.Daily = s.Window
 	extra.SignedBasis = s.ReleaseBasis
-	extra.NeedsBatchAwarePlane = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
+	extra.NeedsBatchAwarePlane = NeedsBatchAwarePlane(s)
 
 	return &Order{
 		Extra:             extra,
@@ -93,6 +93,11 @@ func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.T
 		SubmittedAt:       now.UTC(),
 		ExpiresAt:         s.ExpiresAt.UTC(),
 	}
+}
+
+// NeedsBatchAwarePlane reports whether a submission has a scheduling option that only the API for batches accepts.
+func NeedsBatchAwarePlane(s *wire.OrderSubmission) bool {
+	return s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
 }
 
 // SubmittedEvent returns the audit event for a new order.
@@ -177,7 +182,8 @@ func (o *Order) IsSilent(now, opened time.Time) bool {
 			last = t
 		}
 	}
-	return o.IsClaimedOrRunning() && (o.FoundSilent || now.Sub(last) > Lease)
+	leaseRanOut := o.FoundSilent || now.Sub(last) > Lease
+	return o.IsClaimedOrRunning() && leaseRanOut
 }
 
 // SilenceGrace returns how much longer than Lease the machine may go without reporting before it counts as silent. An order
@@ -248,7 +254,9 @@ func (o *Order) MayHaveRunBeforeRestore() bool { return o.Code == wire.OrderPlan
 // ApplyReport applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
 // report that belongs to an earlier claim of this order (see wire.OrderReport.ClaimNumber).
 func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, events []audit.Event) {
-	late := r.ClaimNumber != 0 && r.ClaimNumber != o.TotalClaims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
+	isForOtherClaim := r.ClaimNumber != 0 && r.ClaimNumber != o.TotalClaims
+	givesOrderBack := r.State == wire.OrderWaiting || r.State == wire.OrderRefused
+	late := isForOtherClaim && givesOrderBack
 	if o.isOutcomeCertain() || late {
 		return false, nil
 	}
@@ -302,7 +310,8 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 	}
 
 	state, code := r.State, ""
-	answersRecall := state == wire.OrderRefused && r.ClaimNumber == 0 && (r.Code == wire.OrderJournalLost || r.Code == wire.OrderNotRun)
+	hasRecallCode := r.Code == wire.OrderJournalLost || r.Code == wire.OrderNotRun
+	answersRecall := state == wire.OrderRefused && r.ClaimNumber == 0 && hasRecallCode
 	switch {
 	case answersRecall && o.State == wire.OrderRunning:
 		state, code = wire.OrderInterrupted, wire.OrderForgotten

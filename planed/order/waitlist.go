@@ -53,7 +53,10 @@ func firstAwaitingSlot(queue []QueueEntry, c Claim, now time.Time) *QueueEntry {
 	for i := range queue {
 		e := &queue[i]
 		paced := e.HoldReason == wire.OrderWaitsCanary || e.HoldReason == wire.OrderWaitsSlot
-		if paced && e.BatchFreesSlotSoon && e.isReadyExceptPacing(c, now) && !waitsForOtherOrder(queue, e, now) {
+		if !paced || !e.BatchFreesSlotSoon {
+			continue
+		}
+		if e.isReadyExceptPacing(c, now) && !waitsForOtherOrder(queue, e, now) {
 			return e
 		}
 	}

@@ -104,14 +104,23 @@ func (e *QueueEntry) mustEndBefore(own *QueueEntry, now time.Time) bool {
 	if own.Extra.Repair || e.Extra.OpensRelay || e.OrderNumber == own.OrderNumber {
 		return false
 	}
-	if !e.Claimed && e.Extra.Kind == wire.KindUpdate && e.Extra.AwaitsIdle && own.mayOvertakeUpdate() {
+	isUpdateAwaitingIdle := !e.Claimed && e.Extra.Kind == wire.KindUpdate && e.Extra.AwaitsIdle
+	if isUpdateAwaitingIdle && own.mayOvertakeUpdate() {
 		return false // see occupancy.blockLaterOrders
 	}
-	isSequential := own.Extra.RunsInTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
-	before := e.holdsQueuePosition(now) && (e.Claimed || cmp.Or(e.PositionOverride, e.OrderNumber) < cmp.Or(own.PositionOverride, own.OrderNumber))
-	excludes := e.Claimed && (e.runsExclusively() || own.runsExclusively())
-	return (isSequential && before) || excludes
+
+	eitherIsExclusive := e.runsExclusively() || own.runsExclusively()
+	if e.Claimed && eitherIsExclusive {
+		return true
+	}
+
+	sharesWorkspace := own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest
+	isSequential := own.Extra.RunsInTurn || sharesWorkspace
+	isAhead := e.Claimed || e.queuePosition() < own.queuePosition()
+	return isSequential && isAhead && e.holdsQueuePosition(now)
 }
+
+func (e *QueueEntry) queuePosition() uint64 { return cmp.Or(e.PositionOverride, e.OrderNumber) }
 
 // SetWaitReasons sets o.WaitReasons for a waiting order in this queue.
 func (o *Order) SetWaitReasons(queue []QueueEntry, now time.Time) {
@@ -212,14 +221,18 @@ func (o *Order) machineWaitReasons(m *wire.Machine, now time.Time) (codes []stri
 
 // isRebooting reports whether a machine has stopped for a reboot, and can still be expected back.
 func isRebooting(l wire.MachineLifecycle, now time.Time) bool {
-	return l.Reason != nil && *l.Reason == wire.ReasonReboot && l.Since != nil && now.Sub(l.Since.Time) <= ReturnTimeout
+	if l.Reason == nil || l.Since == nil {
+		return false
+	}
+	return *l.Reason == wire.ReasonReboot && now.Sub(l.Since.Time) <= ReturnTimeout
 }
 
 // HasWaitedTooLong reports whether the order has been waiting, or blocking its machine, for long enough to need attention. IsStuck
 // also considers the machine and the reason.
 func (o *Order) HasWaitedTooLong(now time.Time) bool {
 	if o.State == wire.OrderRunning {
-		return o.Code == wire.OrderSurvivors || (o.isDownloading() && o.Extra.Window.isLongClosed(now))
+		downloadMissedWindow := o.isDownloading() && o.Extra.Window.isLongClosed(now)
+		return o.Code == wire.OrderSurvivors || downloadMissedWindow
 	}
 	since := Later(o.SubmittedAt, o.Extra.NotBefore)
 	isLate := o.Extra.Window.wasMissed(now) || now.Sub(since) >= o.Extra.Window.stuckAfter(since)

@@ -50,7 +50,10 @@ func (d *Election) TryLead(ctx context.Context) (term int64) {
 // because a recently started process is missing from the cached ones.
 func (d *Election) isProcessAlive(ctx context.Context, holder string) bool {
 	reports, _, err := d.Instance.readReports(ctx)
-	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return processID(r) == holder && r.State == admin.ReplicaServing })
+	if err != nil {
+		return true
+	}
+	return slices.ContainsFunc(reports, func(r admin.Replica) bool { return processID(r) == holder && r.State == admin.ReplicaServing })
 }
 
 // LoadState returns the progress that a leader last saved, or nil.

@@ -82,7 +82,10 @@ func (r *filesRecord) wasPublished(name string, content []byte) bool {
 // person can always remove a trusted root.
 func (r *filesRecord) isRevertedBy(local fileContents) bool {
 	for name, b := range local {
-		if name != datadir.FileRoots && !bytes.Equal(b, r.CurrentFiles[name]) && (r.wasPublished(name, b) || isOlderCopy(b, r.CurrentFiles[name])) {
+		if name == datadir.FileRoots || bytes.Equal(b, r.CurrentFiles[name]) {
+			continue
+		}
+		if r.wasPublished(name, b) || isOlderCopy(b, r.CurrentFiles[name]) {
 			return true
 		}
 	}
@@ -106,8 +109,11 @@ func (f *FileSyncer) Pull(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r, err := Update(store.WithUrgency(ctx), f.Shared, filesRecordName, func(*filesRecord) bool { return false })
-	if err != nil || (f.lastSynced != nil && f.lastSynced.equal(r.CurrentFiles)) {
+	if err != nil {
 		return err
+	}
+	if f.lastSynced != nil && f.lastSynced.equal(r.CurrentFiles) {
+		return nil
 	}
 	return f.sync(ctx, false)
 }

@@ -1,7 +1,6 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -149,7 +148,9 @@ func readLostEntries(ctx context.Context, st rollback.Log, log io.Reader, name s
 	var storeErr error
 	contains := func(head wire.AuditHead) bool {
 		contained, err := rollback.LogContains(ctx, st, head)
-		storeErr = cmp.Or(storeErr, err)
+		if storeErr == nil {
+			storeErr = err
+		}
 		return contained
 	}
 
@@ -239,7 +240,8 @@ func replayOnLiveStore(ctx context.Context, st store.Store, lost []wire.AuditEnt
 // to retry it. An order that was stopped while it ran must remain open to the machine's result.
 func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry) error {
 	code := e.Detail["code"]
-	wasCancelled := e.Detail["state"] == wire.OrderCancelled && (code == "" || code == wire.OrderStopped)
+	isUsersDecision := code == "" || code == wire.OrderStopped
+	wasCancelled := e.Detail["state"] == wire.OrderCancelled && isUsersDecision
 	isUnwanted := wasCancelled || code == wire.OrderReplaced
 	if e.Action != "order.end" || !isUnwanted {
 		return nil

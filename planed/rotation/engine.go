@@ -301,8 +301,7 @@ func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err erro
 	s, err = e.Store.UpdateRotation(ctx, e.SettingKind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
 		// If the state has changed since the facts were gathered, do nothing.
 		sameRun := now.Running() && now.Run.StartedAt.Equal(run.StartedAt)
-		if !sameRun || now.Run.Step != step || now.Run.RollingBack != back ||
-			!slices.Equal(now.Run.Excluded, run.Excluded) {
+		if !sameRun || !now.Run.isAt(step, back) || !slices.Equal(now.Run.Excluded, run.Excluded) {
 			return nil, nil
 		}
 		ev, _ := now.Advance(f, e.Now())
@@ -312,13 +311,18 @@ func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err erro
 		return s, false, err
 	}
 
-	moved = !s.Running() || s.Run.Step != step || s.Run.RollingBack != back || !s.Run.RefusalProvedAt.Equal(proved)
+	moved = !s.Running() || !s.Run.isAt(step, back) || !s.Run.RefusalProvedAt.Equal(proved)
 	if moved {
 		e.Log.Info("rotation", "kind", e.SettingKind, "step", s.Run.Step, "back", s.Run.RollingBack,
 			"from", s.Run.FromVersion, "to", s.Run.ToVersion, "ended", s.Run.Outcome)
 	}
 
 	return s, moved, nil
+}
+
+// isAt reports whether the run is at this step, and moving in this direction.
+func (r *Run) isAt(step string, rollingBack bool) bool {
+	return r.Step == step && r.RollingBack == rollingBack
 }
 
 // retireOldValue performs this replica's part of the final rotation step. It verifies that the retired value is

@@ -24,7 +24,8 @@ func (s *State) ValuesToKeep() []VersionDigest {
 		kept = []VersionDigest{{s.Run.FromVersion, s.Run.FromDigest}, {s.Run.ToVersion, s.Run.ToDigest}}
 	}
 	return slices.DeleteFunc(kept, func(h VersionDigest) bool {
-		return h.Digest.IsZero() || (s.Running() && !s.Run.RefusalProvedAt.IsZero() && h.Version != s.TargetVersion())
+		isProvedRetired := s.Running() && !s.Run.RefusalProvedAt.IsZero() && h.Version != s.TargetVersion()
+		return h.Digest.IsZero() || isProvedRetired
 	})
 }
 
@@ -132,7 +133,8 @@ func (f *Facts) RecordReplicas(run *Run, replicas []ReplicaReport) {
 		f.AllErasedOldValue = f.AllErasedOldValue && erased
 		done := ready
 		if run.Step == wire.StepNarrow {
-			done = proved && (erased || run.RefusalProvedAt.IsZero())
+			awaitsErasure := !erased && !run.RefusalProvedAt.IsZero()
+			done = proved && !awaitsErasure
 		}
 		if !done && len(replicas) > 1 {
 			f.LateReplicas = append(f.LateReplicas, r.ReplicaID)

@@ -143,7 +143,9 @@ func (s *State) Accepts(version int64, digest secret.Digest) bool {
 		return false
 	}
 	if !s.Running() {
-		return (version == s.CurrentVersion && digest == s.Digest) || (version == s.SecondaryVersion && digest == s.SecondaryDigest)
+		isCurrent := version == s.CurrentVersion && digest == s.Digest
+		isSecondary := version == s.SecondaryVersion && digest == s.SecondaryDigest
+		return isCurrent || isSecondary
 	}
 
 	r := s.Run
@@ -240,7 +242,8 @@ func (s *State) AdoptLocalValues(primary VersionDigest, secondary *VersionDigest
 // ended. Machines that use the missing value then fetch the remaining one.
 func (s *State) endRunIfValueMissing(only VersionDigest, secondary *VersionDigest, now time.Time) ([]audit.Event, error) {
 	r := s.Run
-	if secondary != nil || (only.Version == r.FromVersion && r.ToDigest.IsZero()) {
+	awaitsNewValue := only.Version == r.FromVersion && r.ToDigest.IsZero()
+	if secondary != nil || awaitsNewValue {
 		return nil, nil
 	}
 
@@ -330,8 +333,7 @@ func (s *State) Start(b StartRequest, now time.Time) ([]audit.Event, error) {
 			return nil, ErrDrillRunning
 		case !s.Run.Drill && b.Drill:
 			return nil, ErrRunning
-		case b.SignedNewValue != nil && (s.Run.RollingBack ||
-			(b.SignedNewValue.SignedStatement != s.Run.ToSigned && b.SignedNewValue.Digest != s.Run.ToDigest)):
+		case b.asksForOtherValueThan(s):
 			return nil, ErrOtherRunning
 		}
 		return nil, nil
@@ -371,6 +373,15 @@ func (s *State) Start(b StartRequest, now time.Time) ([]audit.Event, error) {
 	}
 
 	return []audit.Event{s.auditEvent(now, b.By, "start", detail)}, nil
+}
+
+// asksForOtherValueThan reports whether the request names a value that the running rotation is not moving to.
+func (b StartRequest) asksForOtherValueThan(s *State) bool {
+	if b.SignedNewValue == nil {
+		return false
+	}
+	isSameValue := b.SignedNewValue.SignedStatement == s.Run.ToSigned || b.SignedNewValue.Digest == s.Run.ToDigest
+	return s.Run.RollingBack || !isSameValue
 }
 
 // RecordNewDigest records the digest of the new value.
@@ -513,7 +524,8 @@ func (s *State) Advance(f Facts, now time.Time) ([]audit.Event, bool) {
 	}
 
 	r := s.Run
-	if r.Drill && !r.RollingBack && r.Step != wire.StepNarrow && !now.Before(r.DrillRollbackAt) {
+	drillIsOver := r.Drill && !now.Before(r.DrillRollbackAt)
+	if drillIsOver && !r.RollingBack && r.Step != wire.StepNarrow {
 		return s.startRollback("plane", f.Stragglers, now), true
 	}
 

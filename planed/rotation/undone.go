@@ -51,7 +51,10 @@ func (s *State) reconcileUndone() {
 
 // needsGateTokenRedo is true only for the gate token, because a user must sign a URL or root.
 func (s *State) needsGateTokenRedo() bool {
-	return s.Kind == wire.MaterialGate && !s.Running() && s.AcceptsRetiredValue() && !s.UndoneByRestore.RedoStarted
+	if s.Kind != wire.MaterialGate || s.Running() {
+		return false
+	}
+	return s.AcceptsRetiredValue() && !s.UndoneByRestore.RedoStarted
 }
 
 // replaceRevivedToken starts the rotation that replaces a revived gate token. It does so once, so that an owner can abort it.

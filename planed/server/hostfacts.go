@@ -24,7 +24,8 @@ func (s *Server) addHostFacts(doc *wire.Overview) {
 	doc.CannotNotify = s.isNotifierFailing()
 	doc.FailingDestinations = s.failingDestinations()
 	doc.Depot = s.depotHealth()
-	doc.GateFileReverted = (s.gate != nil && s.gate.FilesRecentlyReverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
+	revertedHere := s.gate != nil && s.gate.FilesRecentlyReverted()
+	doc.GateFileReverted = revertedHere || s.anyReplicaWaitsFor(waitsForGateSource)
 }
 
 // lastBackup returns nil if the administrator arranges the backups.

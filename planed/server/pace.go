@@ -2,7 +2,6 @@ package server
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"path/filepath"
 	"sync/atomic"
@@ -48,7 +47,10 @@ func sharedPacerUpdate(shared *replica.SharedState, file checkinterval.UpdateFun
 			return failed == nil && !bytes.Equal(old, *record)
 		})
 
-		if err = cmp.Or(err, failed); err == nil {
+		if err == nil {
+			err = failed
+		}
+		if err == nil {
 			file(ctx, func([]byte) ([]byte, error) { return next, nil })
 		}
 

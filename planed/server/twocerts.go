@@ -37,10 +37,11 @@ func (s *Server) choosePresentedCerts() error {
 	}
 
 	hasMachines := s.store.CountMachines() > 0
+	presentedOwn := last == datadir.PresentedOwn || last == datadir.PresentedBoth
 	switch {
 	case o.CertFile == "":
 		s.presentedCerts = datadir.PresentedOwn
-	case hasMachines && (last == datadir.PresentedOwn || last == datadir.PresentedBoth):
+	case hasMachines && presentedOwn:
 		s.presentedCerts = datadir.PresentedBoth
 	default:
 		s.presentedCerts = datadir.PresentedFile

@@ -84,7 +84,9 @@ func runAndRead(cmd *exec.Cmd, read func(io.Reader) error) error {
 		cmd.Process.Kill()
 	}
 
-	if err := cmd.Wait(); err != nil && (readErr == nil || stderr.Len() > 0) {
+	err = cmd.Wait()
+	wasOnlyKilled := readErr != nil && stderr.Len() == 0
+	if err != nil && !wasOnlyKilled {
 		return childError(err, stderr.String())
 	}
 

@@ -105,7 +105,8 @@ func anyPathComponent(path string, matches func(os.FileInfo) bool) bool {
 func isControlledOnlyByRoot(path string) bool {
 	return !anyPathComponent(path, func(info os.FileInfo) bool {
 		owner := ownerOf(info)
-		return owner.Uid != 0 || info.Mode()&0o002 != 0 || (info.Mode()&0o020 != 0 && owner.Gid != 0)
+		otherGroupCanWrite := info.Mode()&0o020 != 0 && owner.Gid != 0
+		return owner.Uid != 0 || info.Mode()&0o002 != 0 || otherGroupCanWrite
 	})
 }
 

@@ -52,7 +52,8 @@ func wantedLayout(o Options, was urlLayout) (l urlLayout, err error) {
 		return l, err
 	}
 
-	if l.sharesPort() && (hostOf(l.planeURL) == hostOf(l.depotURL) || hasIPHost(l.depotURL)) {
+	hasOwnHostName := hostOf(l.planeURL) != hostOf(l.depotURL) && !hasIPHost(l.depotURL)
+	if l.sharesPort() && !hasOwnHostName {
 		return l, fault.Usagef("the plane and the depot would both use port %s", portOf(l.planeURL)).
 			WithHint("use a different port or a separate host name in --depot-url")
 	}

@@ -78,7 +78,10 @@ func isSystemdCredentialPath(path string) bool { return strings.HasPrefix(path, 
 // isSmallPersistentFile is false below /run, where a restored file would not survive a boot.
 func isSmallPersistentFile(path string) bool {
 	info, err := os.Stat(path)
-	return err == nil && info.Mode().IsRegular() && info.Size() <= maxFileSize && !strings.HasPrefix(path, "/run/")
+	if err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	return info.Size() <= maxFileSize && !strings.HasPrefix(path, "/run/")
 }
 
 // filesInVariables returns the files that variables name for other programs than planed, such as NOTIFY_NETRC.

@@ -2,7 +2,6 @@ package setup
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -87,16 +86,20 @@ func (s *installer) saveNotifySettings(ctx context.Context, account *syscall.Cre
 		settings += strings.Replace(variable, "=", "='", 1) + "'\n"
 	}
 
-	oldSettings, settingsErr := readFileOrEmpty(notifySettings)
-	oldNetrc, netrcErr := readFileOrEmpty(notifyNetrc)
-	if err := cmp.Or(settingsErr, netrcErr); err != nil {
+	oldSettings, err := readFileOrEmpty(notifySettings)
+	if err != nil {
+		return err
+	}
+	oldNetrc, err := readFileOrEmpty(notifyNetrc)
+	if err != nil {
 		return err
 	}
 
 	// A webhook that was set up without grouping may parse one event for each machine.
 	const grouped = "PLANED_NOTIFY_GROUP=true\n"
 	isKnownWebhook := strings.Contains(oldSettings, "NOTIFY_URL='"+s.Notify.Webhook.Reveal()+"'")
-	if !s.Notify.Webhook.Empty() && (!isKnownWebhook || strings.Contains(oldSettings, grouped)) {
+	staysUngrouped := isKnownWebhook && !strings.Contains(oldSettings, grouped)
+	if !s.Notify.Webhook.Empty() && !staysUngrouped {
 		settings += grouped
 	}
 

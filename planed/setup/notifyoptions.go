@@ -43,11 +43,12 @@ func (o NotifyOptions) destination() destination.Destination {
 func (o NotifyOptions) check() error {
 	hasWebhook := !o.Webhook.Empty()
 	hasMail := o.MailTo+o.MailFrom+o.SMTPURL+o.SMTPUser != "" || !o.SMTPPassword.Empty()
+	hasDestination := hasWebhook || hasMail
 	copiesSMTP := o.isScoped() && o.SMTPURL+o.SMTPUser == "" && o.SMTPPassword.Empty()
 	switch {
 	case o.isScoped() && !o.isEnabled() && !o.TurnOff:
 		return fault.Usagef("--for requires --webhook-file, --mail-to or --no-notify")
-	case hasWebhook && hasMail, o.TurnOff && (hasWebhook || hasMail):
+	case hasWebhook && hasMail, o.TurnOff && hasDestination:
 		return fault.Usagef("use only one of --webhook-file, the mail flags and --no-notify")
 	case hasWebhook && !isURL(o.Webhook.Reveal(), "https", "http"):
 		return fault.Usagef("--webhook-file must contain one URL, such as https://hooks.example.com/fleet")
@@ -55,9 +56,9 @@ func (o NotifyOptions) check() error {
 		return fault.Usagef("--webhook-format requires --webhook-file")
 	case !hasMail:
 		return nil
-	case o.MailTo == "" || (o.SMTPURL == "" && !copiesSMTP):
+	case o.MailTo == "", o.SMTPURL == "" && !copiesSMTP:
 		return fault.Usagef("sending mail requires both --mail-to and --smtp")
-	case !copiesSMTP && (!isURL(o.SMTPURL, "smtps", "smtp") || strings.Contains(o.SMTPURL, "@")):
+	case !copiesSMTP && !isSMTPURLWithoutLogin(o.SMTPURL):
 		return fault.Usagef("--smtp must be smtps://HOST[:PORT] or smtp://HOST[:PORT]").WithHint("to log in, add --smtp-user and --smtp-password-file")
 	case !isMailAddress(o.MailTo) || !isMailAddress(o.sender()):
 		return fault.Usagef("--mail-to and --mail-from each take one address, such as ops@example.com")
@@ -70,6 +71,10 @@ func (o NotifyOptions) check() error {
 	return nil
 }
 
+func isSMTPURLWithoutLogin(value string) bool {
+	return isURL(value, "smtps", "smtp") && !strings.Contains(value, "@")
+}
+
 // needsNoEscaping reports whether a value needs no escaping in an EnvironmentFile.
 func needsNoEscaping(value string) bool {
 	return !strings.ContainsAny(value, ` '"\`) && !strings.ContainsFunc(value, unicode.IsControl)
@@ -77,7 +82,10 @@ func needsNoEscaping(value string) bool {
 
 func isURL(value string, schemes ...string) bool {
 	u, err := url.Parse(value)
-	return err == nil && needsNoEscaping(value) && u.Hostname() != "" && slices.Contains(schemes, u.Scheme)
+	if err != nil {
+		return false
+	}
+	return needsNoEscaping(value) && u.Hostname() != "" && slices.Contains(schemes, u.Scheme)
 }
 
 func isMailAddress(value string) bool {

@@ -96,9 +96,15 @@ func (s *installer) ensurePlaneAccount(ctx context.Context) (*syscall.Credential
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
 	}
 
-	uid, uidErr := strconv.ParseUint(account.Uid, 10, 32)
-	gid, gidErr := strconv.ParseUint(account.Gid, 10, 32)
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid), Groups: groupsOf(ctx, account)}, cmp.Or(uidErr, gidErr)
+	uid, err := strconv.ParseUint(account.Uid, 10, 32)
+	if err != nil {
+		return nil, err
+	}
+	gid, err := strconv.ParseUint(account.Gid, 10, 32)
+	if err != nil {
+		return nil, err
+	}
+	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid), Groups: groupsOf(ctx, account)}, nil
 }
 
 // groupsOf returns the further groups that the plane's service has, as for the key of --tls-key.
@@ -201,7 +207,10 @@ func (s *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
 		p.TrustDomain = ca.TrustDomain(s.newLayout.planeURL)
 	})
 
-	if err := cmp.Or(err, restoreOwner()); err != nil {
+	if ownerErr := restoreOwner(); err == nil {
+		err = ownerErr
+	}
+	if err != nil {
 		return err
 	}
 

@@ -34,8 +34,11 @@ func (u unit) isMissingOrFromSetup(ctx context.Context, loadState string) bool {
 	if u == nginxUnit {
 		return false
 	}
+	if loadState == "not-found" {
+		return true
+	}
 	text, _ := readFileOrEmpty(u.localUnitFile())
-	return loadState == "not-found" || (strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localUnitFile())
+	return strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localUnitFile()
 }
 
 // sourceProgramPath returns the path of the unit's program in the installation that runs now.

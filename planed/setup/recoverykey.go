@@ -64,7 +64,10 @@ func (s *installer) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists
 // leftoverRecoveryKey returns the key that an interrupted first run has written.
 func (s *installer) leftoverRecoveryKey() (key recoverykey.Key, found bool) {
 	info, err := os.Lstat(s.RecoveryKeyPath)
-	trustedOwner := err == nil && (ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteFileOwnerUID)
+	if err != nil {
+		return key, false
+	}
+	trustedOwner := ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteFileOwnerUID
 	if !trustedOwner || s.NewRecoveryKey || info.Mode() != 0o600 {
 		return key, false
 	}

@@ -219,7 +219,8 @@ func (r *restoration) checkAuditFile(context.Context) error {
 // checkDSNFile refuses early, because the restore needs this file to retire the database, after it has stopped the services.
 func (r *restoration) checkDSNFile(context.Context) error {
 	file, _ := datadir.DSNFilePath(PlaneDir) // the restore reports a damaged record
-	if file == "" || r.hasUnusedPlane || r.AcceptLostDatabase || exists(file) {
+	needsDatabase := file != "" && !r.hasUnusedPlane && !r.AcceptLostDatabase
+	if !needsDatabase || exists(file) {
 		return nil
 	}
 	return fault.New(fault.NotFound, wire.CodeNotFound, "cannot reach the plane's database: %s is missing", file).
@@ -313,9 +314,10 @@ func joinAuditFiles(path string) (*os.File, error) {
 	}
 	os.Remove(joined.Name())
 
-	_, copyErr := io.Copy(joined, log)
-	_, seekErr := joined.Seek(0, io.SeekStart)
-	if err := cmp.Or(copyErr, seekErr); err != nil {
+	if _, err = io.Copy(joined, log); err == nil {
+		_, err = joined.Seek(0, io.SeekStart)
+	}
+	if err != nil {
 		joined.Close()
 		return nil, err
 	}
@@ -367,7 +369,11 @@ func (r *restoration) adoptNewerURL(context.Context) (err error) {
 		p.URL = r.newLayout.planeURL
 		p.FormerURLs = slices.DeleteFunc(slices.Insert(p.FormerURLs, 0, was), func(url string) bool { return url == p.URL })
 	})
-	return cmp.Or(err, restoreOwner())
+	ownerErr := restoreOwner() // also after a failure, so that root leaves no file of its own
+	if err != nil {
+		return err
+	}
+	return ownerErr
 }
 
 // reportChangedURLs gives the way back, because a repeated restore keeps the host's URLs.

@@ -141,7 +141,7 @@ func (t *Trust) ActivateVersions(s rotation.State) (versions []int64) {
 		case !t.hasRootForDigest(h.Digest):
 		case s.Accepts(h.Version, h.Digest):
 			versions = append(versions, h.Version)
-		case s.Running() && s.Run.Step == wire.StepNarrow && s.Run.FromDigest != systemRoots && s.Run.ToDigest != systemRoots:
+		case s.Running() && s.Run.Step == wire.StepNarrow && isBetweenPrivateRoots(s):
 			retired = append(retired, t.findRoot(h.Digest))
 		}
 	}
@@ -156,6 +156,10 @@ func (t *Trust) ActivateVersions(s rotation.State) (versions []int64) {
 	}
 
 	return versions
+}
+
+func isBetweenPrivateRoots(s rotation.State) bool {
+	return s.Run.FromDigest != systemRoots && s.Run.ToDigest != systemRoots
 }
 
 func (t *Trust) digestOfVersion(version int64) secret.Digest {
@@ -220,7 +224,10 @@ func (t *Trust) EraseAllExcept(keep int64) error {
 func (t *Trust) HoldsOnlyVersion(version int64) bool {
 	next, err := datadir.NextRoot(t.Dir)
 	value := t.digestOfVersion(version)
-	return err == nil && next == nil && (value == systemRoots || value == rootDigest(t.Authority.Current().Root))
+	if err != nil || next != nil {
+		return false
+	}
+	return value == systemRoots || value == rootDigest(t.Authority.Current().Root)
 }
 
 // RootPEMInUse returns the plane's root as PEM, or wire.SystemRoots if machines were moved to those.

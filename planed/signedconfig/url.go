@@ -82,9 +82,12 @@ func (u *URL) All() []string { return u.current.Load().all }
 func hostOf(url string) string { return strings.TrimPrefix(url, "https://") }
 
 func sameHost(a, b string) bool {
+	if b == "" {
+		return false
+	}
 	same := len(a) == len(b) && strings.EqualFold(a, b)
 	addsDefaultPort := len(a) == len(b)+4 && strings.EqualFold(a, b+":443")
-	return b != "" && (same || addsDefaultPort)
+	return same || addsDefaultPort
 }
 
 // HostRetirementStatus reports whether the host name in a machine's request belongs to a URL that is retiring, or to
@@ -297,7 +300,8 @@ func (u *URL) HoldsOnlyVersion(version int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	now := u.current.Load()
-	return now.byVersion[version] == u.plane.URL && (now.abandonedURL == "" || slices.Contains(u.plane.FormerURLs, now.abandonedURL))
+	abandonedIsSaved := now.abandonedURL == "" || slices.Contains(u.plane.FormerURLs, now.abandonedURL)
+	return now.byVersion[version] == u.plane.URL && abandonedIsSaved
 }
 
 // CheckRotation returns an error if a rotation to the URL in the statement could not succeed.

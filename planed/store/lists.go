@@ -52,11 +52,20 @@ type Selection struct {
 // the same result.
 func (s *Selection) Matches(r *machine.Row, e machine.Epoch) bool {
 	presence, _ := s.Policy.WithOwnInterval(r.Reported.OwnInterval).Presence(r.LastCheckIn, s.Now, e)
-	return r.Deleted == nil && matchesFilter(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
-		(strings.HasPrefix(r.Name, s.NameOrIDPrefix) || strings.HasPrefix(r.ID, s.NameOrIDPrefix)) &&
-		matchesFilter(s.Owner, r.Owner) && s.Labels.Match(r.Labels) && matchesFilter(s.AgentVersion, r.Reported.Version) &&
-		(s.Blocker == "" || slices.Contains(r.IndexedBlockerCodes(), s.Blocker)) &&
-		s.MatchesState(r.Traits().State(presence))
+	if r.Deleted != nil || !s.matchesName(r) {
+		return false
+	}
+	if s.Blocker != "" && !slices.Contains(r.IndexedBlockerCodes(), s.Blocker) {
+		return false
+	}
+
+	matchesFields := matchesFilter(s.Owner, r.Owner) && matchesFilter(s.AgentVersion, r.Reported.Version)
+	return matchesFields && s.Labels.Match(r.Labels) && s.MatchesState(r.Traits().State(presence))
+}
+
+func (s *Selection) matchesName(r *machine.Row) bool {
+	matchesNameOrID := strings.HasPrefix(r.Name, s.NameOrIDPrefix) || strings.HasPrefix(r.ID, s.NameOrIDPrefix)
+	return matchesFilter(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) && matchesNameOrID
 }
 
 // MatchesState is like Matches, but checks only the conditions on the machine's state.
@@ -64,8 +73,13 @@ func (s *Selection) MatchesState(st machine.State) bool {
 	if !machine.BlockerApplies(s.Blocker, st.Presence) {
 		return false
 	}
-	return matchesFilter(s.Presence, st.Presence) && matchesFilter(s.Lifecycle, st.Lifecycle) && matchesFilter(s.Readiness, st.Readiness) &&
-		(s.AcceptsWork == nil || *s.AcceptsWork == st.AcceptsWork) && (!s.CloneSuspected || st.CloneSuspected)
+	if s.AcceptsWork != nil && *s.AcceptsWork != st.AcceptsWork {
+		return false
+	}
+	if s.CloneSuspected && !st.CloneSuspected {
+		return false
+	}
+	return matchesFilter(s.Presence, st.Presence) && matchesFilter(s.Lifecycle, st.Lifecycle) && matchesFilter(s.Readiness, st.Readiness)
 }
 
 func matchesFilter(want, have string) bool { return want == "" || want == have }

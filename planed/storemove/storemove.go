@@ -258,7 +258,7 @@ func (m *migration) toFile(ctx context.Context) error {
 // completes.
 func (m *migration) copyToFencedFile(ctx context.Context, token string) error {
 	switch old, err := bolt.ReadFenceToken(m.boltPath); {
-	case (err == nil && old == "") || errors.Is(err, bolt.ErrInUse):
+	case err == nil && old == "", errors.Is(err, bolt.ErrInUse):
 		return refusalError("%s is a working store, which planed never overwrites", m.boltPath).WithHint("move it elsewhere")
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return refusalError("cannot tell whether %s is a working store: %s", m.boltPath, err).WithHint("move it elsewhere")

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -152,7 +151,10 @@ func (p *Pages) findMachines(ctx context.Context, f machineFilter, after wire.Ma
 			return nil, "", err
 		}
 		found, err := p.readMachines(ctx, f, sortKeys)
-		if err := cmp.Or(err, ctx.Err()); err != nil {
+		if err != nil {
+			return nil, "", err
+		}
+		if err := ctx.Err(); err != nil {
 			return nil, "", err
 		}
 

@@ -51,8 +51,11 @@ type releaseCandidate struct {
 // only if the version has reached the machine, because it may have been published for the name's next holder.
 func (ring *shownVersionRing) selects(m releaseCandidate) bool {
 	selectsUnder := func(name string) bool { return ring.selectsUnderName(m.Machine, name) }
+	if selectsUnder(m.Name) {
+		return true
+	}
 	wasReached := m.Release(ring.Name).Number >= ring.Number || releasestate.OrderForVersion(m.orders, ring.ReleaseMark) != nil
-	return selectsUnder(m.Name) || (wasReached && slices.ContainsFunc(m.formerNames, selectsUnder))
+	return wasReached && slices.ContainsFunc(m.formerNames, selectsUnder)
 }
 
 // releaseStateGroup counts the machines with one standing, and has the first pageRows of them.
@@ -142,9 +145,15 @@ func scopeMatcher(scope wire.ReleaseScope) func(m *wire.Machine, name string) bo
 	plain, sets, splitErr := wire.SplitLabelSets(scope.LabelSelector)
 	terms, parseErr := wire.ParseSelector(plain)
 	return func(m *wire.Machine, name string) bool {
+		if splitErr != nil || parseErr != nil {
+			return false
+		}
 		outside := func(s wire.LabelSetCondition) bool { return !s.Match(m.Labels) }
-		labels := splitErr == nil && parseErr == nil && terms.Match(m.Labels) && !slices.ContainsFunc(sets, outside)
-		return labels && (len(scope.Names) == 0 || named(name, m.ID)) && !excepted(name, m.ID)
+		if !terms.Match(m.Labels) || slices.ContainsFunc(sets, outside) {
+			return false
+		}
+		isIncluded := len(scope.Names) == 0 || named(name, m.ID)
+		return isIncluded && !excepted(name, m.ID)
 	}
 }
 
@@ -168,7 +177,9 @@ func nameMatcher(words []string) func(name, id string) bool {
 
 // assignToRing returns the versions that select a machine, and counts it for its ring.
 func (r *shownRelease) assignToRing(m releaseCandidate) (versions releasestate.Release, belongs bool) {
-	if _, replaced := m.Labels[naming.ReplacedByLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
+	_, replaced := m.Labels[naming.ReplacedByLabel]
+	admissionExpired := m.Admission != nil && m.Admission.Expired
+	if replaced || admissionExpired {
 		return versions, false
 	}
 
@@ -199,9 +210,11 @@ func (r *shownRelease) countMachine(m releaseCandidate) {
 		stands.State = stands.StateWhileFrozen(has)
 	}
 
-	isLeftBehind := stands.State == releasestate.Behind && stands.OpenOrFailedOrder == nil && (stands.NeedsLastGood || stands.NeedsNewTrialOrder)
+	needsOrder := stands.NeedsLastGood || stands.NeedsNewTrialOrder
+	isLeftBehind := stands.State == releasestate.Behind && stands.OpenOrFailedOrder == nil && needsOrder
+	isStranded := isLeftBehind || stands.State == releasestate.Failed
 	hasJoined := m.Presence != wire.Never // the others have a card of their own
-	if hasJoined && (isLeftBehind || stands.State == releasestate.Failed) {
+	if hasJoined && isStranded {
 		r.stranded[stands.State] = append(r.stranded[stands.State], wire.MachineSortKey{Name: m.Name, ID: m.ID})
 	}
 

@@ -25,7 +25,8 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	}
 
 	a.Head = head
-	for from := f.AfterSeq + 1; from <= head.Seq && (f.Limit == 0 || len(a.Entries) < f.Limit); {
+	hasRoom := func() bool { return f.Limit == 0 || len(a.Entries) < f.Limit }
+	for from := f.AfterSeq + 1; from <= head.Seq && hasRoom(); {
 		if err := ctx.Err(); err != nil {
 			return a, err
 		}
@@ -51,7 +52,8 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 				return nil
 			}
 
-			if read == auditScanLimit || (f.Limit > 0 && len(a.Entries) == f.Limit) {
+			isFull := f.Limit > 0 && len(a.Entries) == f.Limit
+			if read == auditScanLimit || isFull {
 				next = seq
 				return nil
 			}
@@ -65,7 +67,8 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 			if err != nil {
 				return err
 			}
-			if !e.At.Before(f.Since) && (f.Machine == "" || e.Subject == who || e.Actor == who) {
+			matchesMachine := f.Machine == "" || e.Subject == who || e.Actor == who
+			if matchesMachine && !e.At.Before(f.Since) {
 				a.Entries = append(a.Entries, e)
 			}
 		}

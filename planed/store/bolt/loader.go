@@ -1,7 +1,6 @@
 package bolt
 
 import (
-	"cmp"
 	"fmt"
 	"runtime"
 	"sync"
@@ -95,7 +94,10 @@ func (l *loader) decode(b *rowBatch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.err = cmp.Or(l.err, err); l.err != nil {
+	if l.err == nil {
+		l.err = err
+	}
+	if l.err != nil {
 		return
 	}
 

@@ -118,7 +118,10 @@ func (s *search) searchBlock(b *block, i int) bool {
 		}
 
 		e := &b.entries[i]
-		if (byName && !s.selectsNameOrID(b.name(i), e.machineID[:])) || (byTerms && !s.selectsTerms(b.termsOf(i))) {
+		if byName && !s.selectsNameOrID(b.name(i), e.machineID[:]) {
+			continue
+		}
+		if byTerms && !s.selectsTerms(b.termsOf(i)) {
 			continue
 		}
 		if !s.statesComputed {
@@ -147,11 +150,17 @@ func (s *search) searchBlock(b *block, i int) bool {
 
 // isPastNameRange reports whether name sorts after every name that the query can match.
 func (s *search) isPastNameRange(name []byte) bool {
-	return !hasPrefix(name, s.namePrefix) || (s.Name != "" && string(name) != s.Name)
+	if !hasPrefix(name, s.namePrefix) {
+		return true
+	}
+	return s.Name != "" && string(name) != s.Name
 }
 
 func (s *search) selectsNameOrID(name, id []byte) bool {
-	return hasPrefix(name, s.NamePrefix) && (hasPrefix(name, s.NameOrIDPrefix) || hasPrefix(id, s.NameOrIDPrefix))
+	if !hasPrefix(name, s.NamePrefix) {
+		return false
+	}
+	return hasPrefix(name, s.NameOrIDPrefix) || hasPrefix(id, s.NameOrIDPrefix)
 }
 
 func (s *search) selectsTerms(have []termID) bool {

@@ -86,7 +86,8 @@ func (s *Core) SetBackupOptOut(ctx context.Context, user string, optedOut bool, 
 func (r backupCopiesRecord) hasOptedOut(t Reader, user string) bool {
 	at, found := r.OptedOutAt[user]
 	p, _, _ := getRecord[personRecord](t, Persons, user)
-	return found && p.Role == wire.RoleOwner && !p.isLocked() && !p.CreatedAt.After(at)
+	isActiveOwner := p.Role == wire.RoleOwner && !p.isLocked()
+	return found && isActiveOwner && !p.CreatedAt.After(at)
 }
 
 // IsBackupUncopied implements store.BackupCopies.

@@ -382,7 +382,8 @@ func (b *batchCache) tallyVisibleOrders(batch *order.Batch, by machine.Requester
 	}
 
 	for _, o := range orders {
-		if o.IsBatchCountStale() || (o.State == wire.OrderWaiting && batch.ClosedState != "") {
+		awaitsWithdrawal := o.State == wire.OrderWaiting && batch.ClosedState != ""
+		if o.IsBatchCountStale() || awaitsWithdrawal {
 			b.needsReconcile[batch.FirstOrderNumber] = true
 		}
 		if o.VisibleTo(by) {

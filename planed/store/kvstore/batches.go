@@ -98,7 +98,8 @@ func (s *Core) Batches(ctx context.Context, f store.BatchFilter, by machine.Requ
 			return nil, err
 		}
 
-		if v.Counts.All > 0 && (!f.Paused || v.State == wire.BatchPaused) {
+		matchesState := !f.Paused || v.State == wire.BatchPaused
+		if v.Counts.All > 0 && matchesState {
 			v.About = abouts[b.FirstOrderNumber]
 			all = append(all, v)
 		}
@@ -130,10 +131,10 @@ func findBatches(t Reader, f store.BatchFilter, by machine.Requester) (found []*
 			return err
 		}
 
-		selected := (f.Submitter == "" || b.Submitter == f.Submitter) && (f.EndedSince.IsZero() || b.EndedSince(f.EndedSince))
-		isPaused := b.ClosedState == "" && b.Result == nil && b.PacingHoldReason() == wire.OrderWaitsBatchPaused
-		selected = selected && (!f.Paused || isPaused)
-		if selected && (b.FullyVisibleTo(by) || slices.Contains(b.MachineOwners, by.Person)) {
+		if !isBatchSelected(b, f) {
+			return nil
+		}
+		if b.FullyVisibleTo(by) || slices.Contains(b.MachineOwners, by.Person) {
 			found = append(found, b)
 		}
 
@@ -150,6 +151,17 @@ func findBatches(t Reader, f store.BatchFilter, by machine.Requester) (found []*
 	}
 
 	return found, err
+}
+
+func isBatchSelected(b *order.Batch, f store.BatchFilter) bool {
+	if f.Submitter != "" && b.Submitter != f.Submitter {
+		return false
+	}
+	if !f.EndedSince.IsZero() && !b.EndedSince(f.EndedSince) {
+		return false
+	}
+	isPaused := b.ClosedState == "" && b.Result == nil && b.PacingHoldReason() == wire.OrderWaitsBatchPaused
+	return !f.Paused || isPaused
 }
 
 func eachBatchByID(t Reader, f store.BatchFilter, visit func(k, v []byte) error) error {

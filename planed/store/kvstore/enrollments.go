@@ -1,7 +1,6 @@
 package kvstore
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -203,8 +202,11 @@ func (s *Core) DecideEnrollment(ctx context.Context, d store.EnrollmentDecision)
 func (s *Core) TakeApproval(ctx context.Context, poll secret.Digest, now time.Time) (store.EnrollmentStatus, error) {
 	approval := func(t Reader) (store.EnrollmentStatus, error) {
 		r, ok, err := getRecord[approvalRecord](t, Approvals, poll.Hex())
+		if err != nil {
+			return store.EnrollmentStatus{}, err
+		}
 		if !ok || !now.Before(r.ExpiresAt) {
-			return store.EnrollmentStatus{}, cmp.Or(err, store.ErrNotFound)
+			return store.EnrollmentStatus{}, store.ErrNotFound
 		}
 		return store.EnrollmentStatus{Machine: r.MachineID, CredentialGeneration: r.CredentialGeneration,
 			MachineName: r.MachineName, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil

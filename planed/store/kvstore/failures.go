@@ -39,7 +39,11 @@ func keepUnresolvedFailures(t Reader, failed []*order.Order, now time.Time) (ope
 		if err != nil {
 			return nil, err
 		}
-		if latest == nil || (latest.SeqNumber != o.SeqNumber && (latest.Succeeded() || latest.NeedsAttention(now))) {
+		if latest == nil {
+			continue
+		}
+		wasRetried := latest.SeqNumber != o.SeqNumber
+		if wasRetried && (latest.Succeeded() || latest.NeedsAttention(now)) {
 			continue
 		}
 		o.RetryPending = !wire.IsEndedOrderState(latest.StateAt(now))
@@ -90,8 +94,10 @@ func (t *tx) resolveSupersededFailures(success *order.Order, now time.Time) erro
 	for _, o := range earlier {
 		counts := person.toPerson("").Role != wire.RoleLimited || o.Submitter == success.Submitter
 		updates := o.UpdatesAgentOrMembers() && o.Extra.Kind == success.Extra.Kind
-		unresolved := (o.Failed(now) || o.IsVoidedByRestore()) && !o.Extra.FailureResolved
-		if counts && (updates || wire.IsCorrectionOf(success.Extra.Batch, o.Extra.Batch)) && unresolved {
+		isSuperseded := updates || wire.IsCorrectionOf(success.Extra.Batch, o.Extra.Batch)
+		failed := o.Failed(now) || o.IsVoidedByRestore()
+		unresolved := failed && !o.Extra.FailureResolved
+		if counts && isSuperseded && unresolved {
 			o.Extra.FailureResolved = true
 			t.putOrderAndExtra(o)
 		}
@@ -124,7 +130,7 @@ func (t *tx) resolveEarlierJobFailures(success *order.Order, now time.Time) erro
 			if !o.IsSameRecurringJob(success) {
 				continue
 			}
-			reachedSuccess = reachedSuccess || (o.Succeeded() && !o.LacksFetchedFiles)
+			reachedSuccess = reachedSuccess || o.SucceededWithFiles()
 			if o.NeedsAttention(now) && !o.Extra.FailureResolved {
 				o.Extra.FailureResolved = true
 				t.putOrderAndExtra(o)
@@ -150,7 +156,8 @@ func (s *Core) DismissFailedOrders(ctx context.Context, d wire.Dismissal, by mac
 
 		var numbers []uint64
 		for _, o := range page {
-			if d.All || (o.Submitter == d.Submitter && o.BatchOrID() == d.BatchID) {
+			isInBatch := o.Submitter == d.Submitter && o.BatchOrID() == d.BatchID
+			if d.All || isInBatch {
 				numbers = append(numbers, o.SeqNumber)
 			}
 		}

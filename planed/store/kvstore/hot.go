@@ -101,16 +101,18 @@ func (h *Hot) TryFastCheckIn(c *store.CheckIn) (out store.CheckInResult, lazy La
 	}
 
 	lazy = h.recordRefusedCredential(out.Validity, c.At)
-	lazy.UsedRetiringSetting[0] = c.GateTokenRetiring && (isCredentialAccepted(out.Validity) || out.Validity == machinecred.Behind)
-	if !isCredentialAccepted(out.Validity) {
+	isKnownMachine := out.Validity.IsAccepted() || out.Validity == machinecred.Behind
+	lazy.UsedRetiringSetting[0] = c.GateTokenRetiring && isKnownMachine
+	if !out.Validity.IsAccepted() {
 		return out, lazy, true, nil
 	}
 
 	clones := h.cloneDetector
 	c.CloneDetected = clones.Observe(c.Header.AgentRunID, c.Header.LastMark, c.MarkToEchoBytes()) && !h.cloneSuspected
-	plain := out.Validity == machinecred.Current && h.Credential.EverAccepted && !c.CloneDetected &&
-		h.hasReportedLifecycle && h.agentInstanceID == padInstanceID(c.Header.AgentRunID) &&
-		c.MatchesBody(h.checkInBodyDigest) && h.gateTokenVersion == c.GateTokenVersion
+	credentialIsSettled := out.Validity == machinecred.Current && h.Credential.EverAccepted
+	isSameAgent := !c.CloneDetected && h.hasReportedLifecycle && h.agentInstanceID == padInstanceID(c.Header.AgentRunID)
+	repeatsReport := c.MatchesBody(h.checkInBodyDigest) && h.gateTokenVersion == c.GateTokenVersion
+	plain := credentialIsSettled && isSameAgent && repeatsReport
 	if c.IsShort && !plain {
 		// Leave h.cloneDetector as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedsFullCheckIn = true

@@ -1,7 +1,6 @@
 package kvstore
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -78,7 +77,10 @@ func (s *Core) RevokeImageToken(ctx context.Context, d secret.Digest, by machine
 	return s.updateIfSessionValid(ctx, by.SessionDigest, func(t *tx) error {
 		r, _, err := getRecord[joinTokenRecord](t.Tx, JoinTokens, d.Hex())
 		if r.ImageName == "" {
-			return cmp.Or(err, store.ErrNotFound)
+			if err != nil {
+				return err
+			}
+			return store.ErrNotFound
 		}
 		if !by.ManagesAll() && by.Person != r.ImageMaker {
 			return notYoursError("the image was created by another user")
@@ -96,8 +98,11 @@ func imageEvent(action, name string, d secret.Digest, by machine.Requester, now 
 func (s *Core) MachineForJoinToken(ctx context.Context, d secret.Digest, now time.Time) (string, error) {
 	return viewWithResult(ctx, s, func(t Reader) (string, error) {
 		r, found, err := getRecord[joinTokenRecord](t, JoinTokens, d.Hex())
+		if err != nil {
+			return "", err
+		}
 		if !found || r.expired(now) {
-			return "", cmp.Or(err, store.ErrNotFound)
+			return "", store.ErrNotFound
 		}
 		return r.AdmittedMachineID, nil
 	})

@@ -51,7 +51,8 @@ func (s *Core) KeyOwner(ctx context.Context, fingerprint string) (person string,
 			return err
 		}
 		p, exists, err := getRecord[personRecord](t, Persons, r.Person)
-		if err == nil && (!ok || !exists || p.isLocked()) {
+		isUsable := ok && exists && !p.isLocked()
+		if err == nil && !isUsable {
 			err = store.ErrNotFound
 		}
 		person, key = r.Person, r.toKey(fingerprint)

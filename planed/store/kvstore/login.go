@@ -198,7 +198,8 @@ func lookUpLogin(t Reader, fingerprint string, invitation secret.Digest, now tim
 	if e.person, e.personExists, err = getRecord[personRecord](t, Persons, e.personName); err != nil {
 		return e, err
 	}
-	if e.person.isLocked() || (!e.personExists && !e.invitationValid) {
+	isStranger := !e.personExists && !e.invitationValid
+	if e.person.isLocked() || isStranger {
 		return e, store.ErrLoginRefused
 	}
 	if e.person.Role != wire.RoleLimited || e.invitationValid {
@@ -206,7 +207,10 @@ func lookUpLogin(t Reader, fingerprint string, invitation secret.Digest, now tim
 	}
 
 	limit, found, err := getRecord[keyLimitRecord](t, KeyLimits, fingerprint)
-	if err == nil && (!found || limit.isExpired(now)) {
+	if err != nil {
+		return e, err
+	}
+	if !found || limit.isExpired(now) {
 		return e, store.ErrLoginRefused
 	}
 

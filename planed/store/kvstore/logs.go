@@ -31,7 +31,7 @@ func (s *Core) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploa
 		open = h.logsRequestedAt != 0 && h.logsRequestedAt == unixMilli(u.RequestedAt)
 		return rateLimitError(h.logUploadLimiter.Charge(machine.CostUpload, u.RateLimitInterval, u.At))
 	})
-	if err != nil || !isCredentialAccepted(validity) || !open {
+	if err != nil || !validity.IsAccepted() || !open {
 		return store.LogUploadResult{CredentialValidity: validity}, err
 	}
 
@@ -47,7 +47,7 @@ func (s *Core) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploa
 		}
 
 		validity, events, _ := r.RecordCredentialUse(u.Presented, u.At)
-		if out.CredentialValidity = validity; !isCredentialAccepted(validity) || !r.ClearLogRequest(u.RequestedAt) {
+		if out.CredentialValidity = validity; !validity.IsAccepted() || !r.ClearLogRequest(u.RequestedAt) {
 			return out, nil
 		}
 

@@ -1,7 +1,6 @@
 package kvstore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +43,7 @@ func (s *Core) ApplyFullCheckIn(ctx context.Context, c store.CheckIn, screened s
 			PendingRequests: r.PendingRequests, TargetCredentialKind: r.Credential.MTLS.RequestedKind,
 			ReportedMaterialVersions: r.MaterialVersions, HasOrders: screened.HasOrders,
 			OwnInterval: r.Reported.OwnInterval, DiskForgot: r.Reported.DiskForgotWrites}
-		if !isCredentialAccepted(outcome.Validity) {
+		if !outcome.Validity.IsAccepted() {
 			return did, nil
 		}
 
@@ -80,12 +79,15 @@ func (s *Core) authenticateAndCharge(ctx context.Context, id string, at time.Tim
 	charge func(*Hot, machinecred.Validity) error) (validity machinecred.Validity, err error) {
 	var refusal error
 	err = s.backend.UpdateHot(ctx, id, at, func(h *Hot) LazyWrite {
-		if validity, refusal = judge(&h.Credential), nil; isCredentialAccepted(validity) {
+		if validity, refusal = judge(&h.Credential), nil; validity.IsAccepted() {
 			refusal = charge(h, validity)
 		}
 		return h.recordRefusedCredential(validity, at)
 	})
-	return validity, cmp.Or(err, refusal)
+	if err != nil {
+		return validity, err
+	}
+	return validity, refusal
 }
 
 // StageRotation stages the next credential of a machine.
@@ -97,7 +99,7 @@ func (s *Core) StageRotation(ctx context.Context, rot store.CredentialRotation) 
 		}
 		return h.chargeRateLimit(cost, validity, rot.RateLimitInterval, rot.At)
 	})
-	if err != nil || !isCredentialAccepted(validity) {
+	if err != nil || !validity.IsAccepted() {
 		return machine.RotationOutcome{PresentedValidity: validity}, err
 	}
 
@@ -142,7 +144,7 @@ func (s *Core) AuthorizeCertificate(ctx context.Context, c store.Certification) 
 		}
 		return h.chargeRateLimit(cost, validity, c.RateLimitInterval, c.At)
 	})
-	if err != nil || !isCredentialAccepted(validity) {
+	if err != nil || !validity.IsAccepted() {
 		return store.CertifyResult{PresentedValidity: validity}, err
 	}
 

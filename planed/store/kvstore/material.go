@@ -165,7 +165,8 @@ func (s *Core) UpdateRotation(ctx context.Context, kind string, session secret.D
 
 		t.Put(Rotations, []byte(kind), b)
 		// The first gate token shuts older images out, as a later one does. The first URL and root replace nothing.
-		if st.Digest != before && len(events) > 0 && (kind == wire.MaterialGate || !before.IsZero()) {
+		replacesSomething := kind == wire.MaterialGate || !before.IsZero()
+		if st.Digest != before && len(events) > 0 && replacesSomething {
 			t.Put(Replacements, []byte(kind), mustJSON(utc(events[0].At)))
 		}
 
@@ -223,7 +224,7 @@ func (s *Core) authenticateAndChargeRead(
 		done = validity == machinecred.Current && h.Credential.EverAccepted
 		return h.chargeRateLimit(machine.CostRead, validity, minInterval, now)
 	})
-	return validity, done || !isCredentialAccepted(validity), err
+	return validity, done || !validity.IsAccepted(), err
 }
 
 // AddToRotationTally adds a group of machines to a rotation's tally. "moved" is true if the machines have the target version.
@@ -232,7 +233,8 @@ func (s *Core) authenticateAndChargeRead(
 func AddToRotationTally(n *rotation.Tally, machines int, moved bool, u machine.RetiringUses, left func() bool) {
 	n.Total += machines
 	n.RetiringUses += u.Count
-	excluded := (!moved || u.Count > 0) && left()
+	needsOldValue := !moved || u.Count > 0
+	excluded := needsOldValue && left()
 	switch {
 	case moved:
 		n.OnTargetVersion += machines

@@ -211,7 +211,8 @@ func revokedCredentialCode(t Reader, submitter string, extra order.Extra) (strin
 func (s *Core) cancelRevokedOrders(ctx context.Context, submitter, actor string, now time.Time) int {
 	selects := func(t Reader) func(order.QueueEntry) bool {
 		return func(e order.QueueEntry) bool {
-			if e.Claimed || (submitter != "" && e.Extra.EffectivePerson(e.Submitter) != submitter) {
+			isOthers := submitter != "" && e.Extra.EffectivePerson(e.Submitter) != submitter
+			if e.Claimed || isOthers {
 				return false
 			}
 			code, _ := revokedCredentialCode(t, e.Submitter, e.Extra)

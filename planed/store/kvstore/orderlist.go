@@ -121,7 +121,10 @@ func (q *orderSearch) nextCandidates(t Reader) (page []*order.Order, err error) 
 		}
 
 		foreign := !q.requester.ManagesAll() && !bytes.Contains(v, own)
-		if foreign || (q.Failed && isPlainSuccess(v)) {
+		if foreign {
+			return nil
+		}
+		if q.Failed && isPlainSuccess(v) {
 			return nil
 		}
 
@@ -160,10 +163,25 @@ const minCandidates = 64
 
 func (q *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
-	failed := o.Failed(q.Now) || (q.IncludeMissingFiles && o.LacksFetchedFiles) || (q.Unresolved && o.IsVoidedByRestore())
-	return allows(q.Machine, o.Machine) && allows(q.ID, o.OriginalID()) && allows(q.State, o.StateAt(q.Now)) &&
-		(!q.Failed || failed) &&
-		(q.EndedSince.IsZero() || (wire.IsEndedOrderState(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
+	selected := allows(q.Machine, o.Machine) && allows(q.ID, o.OriginalID()) && allows(q.State, o.StateAt(q.Now))
+	if !selected {
+		return false
+	}
+	if q.Failed && !q.countsAsFailed(o) {
+		return false
+	}
+	if q.EndedSince.IsZero() {
+		return true
+	}
+
+	endedAt := cmp.Or(o.EndedAt, o.ExpiresAt)
+	return wire.IsEndedOrderState(o.StateAt(q.Now)) && !endedAt.Before(q.EndedSince)
+}
+
+func (q *orderSearch) countsAsFailed(o *order.Order) bool {
+	missesFiles := q.IncludeMissingFiles && o.LacksFetchedFiles
+	isVoided := q.Unresolved && o.IsVoidedByRestore()
+	return o.Failed(q.Now) || missesFiles || isVoided
 }
 
 // filterCandidates attaches the extra fields to candidates, and keeps those that the person may see and that the filter selects.
@@ -200,7 +218,10 @@ func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*o
 		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
 		isStartedRelay := o.Extra.OpensRelay && !o.StartedAt.IsZero()
 		stillMatches := q.matches(o) // only the extra fields show that an order is a relay, which never fails
-		if named && stillMatches && o.VisibleTo(q.requester) && (!q.OnlyStartedRelays || isStartedRelay) {
+		if q.OnlyStartedRelays && !isStartedRelay {
+			continue
+		}
+		if named && stillMatches && o.VisibleTo(q.requester) {
 			kept = append(kept, o)
 		}
 	}

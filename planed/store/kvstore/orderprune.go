@@ -172,7 +172,9 @@ func (s *Core) dropOldEndedOrders(t *tx, now time.Time) (int, error) {
 
 		// Stop at the first order that is too recent to delete, because all later orders are newer still. Do not
 		// stop at a negative age, which only means that the clock was set back.
-		if age := now.Sub(o.SubmittedAt); (age >= 0 && age < order.Retention) || len(old) == cleanupGroupSize {
+		age := now.Sub(o.SubmittedAt)
+		isRecent := age >= 0 && age < order.Retention
+		if isRecent || len(old) == cleanupGroupSize {
 			return errStopScan
 		}
 		if o.Ended() && now.Sub(o.EndedAt) >= order.Retention {

@@ -70,7 +70,8 @@ func (s *Core) Persons(ctx context.Context, now time.Time) (all []store.PersonIn
 
 		err = eachRecord(t, Sessions, func(_ string, r sessionRecord) error {
 			ended, err := parentLoginEnded(t, r)
-			if err == nil && !ended && now.Before(r.ExpiresAt) && r.Kind != kindLink {
+			isLive := err == nil && !ended && now.Before(r.ExpiresAt)
+			if isLive && r.Kind != kindLink {
 				of(r.Person, func(p *store.PersonInfo) { p.SessionCount++ })
 			}
 			return err
@@ -109,13 +110,15 @@ func (s *Core) ChangePerson(ctx context.Context, c store.PersonChange) (store.Pe
 		err = s.changePerson(t, c, &out)
 		return out, err
 	})
-	if err == nil && (c.Lock || c.Remove) {
+	locksOut := c.Lock || c.Remove
+	if err == nil && locksOut {
 		// The lock or removal is committed, so ClaimOrder no longer hands out this person's orders. If
 		// cancelling them is interrupted, the store cancels the rest when the person is unlocked, or when the
 		// name is reused.
 		out.CancelledOrders, _ = s.endMatchingOrders(ctx, staticOrderFilter(waitingOrderFilter(c.PersonName)), lockoutCanceller(c))
 	}
-	if err == nil && (c.RemoveKey != "" || len(out.RevokedKeys)+len(out.RevokedTokens) > 0) {
+	revokesCredential := c.RemoveKey != "" || len(out.RevokedKeys)+len(out.RevokedTokens) > 0
+	if err == nil && revokesCredential {
 		out.CancelledOrders += s.cancelRevokedOrders(ctx, c.PersonName, c.By.AuditActor, c.At)
 	}
 
@@ -146,7 +149,8 @@ func (s *Core) changePerson(t *tx, c store.PersonChange, out *store.PersonChange
 		return err
 	}
 
-	own := c.By.Person == c.PersonName && (c.AddKey != nil || c.RemoveKey != "")
+	changesKeys := c.AddKey != nil || c.RemoveKey != ""
+	own := c.By.Person == c.PersonName && changesKeys
 	if !c.By.HasOwnerRole && !own {
 		return notYoursError("only an owner can change another user")
 	}
@@ -215,7 +219,9 @@ func (t *tx) checkOwnerRemains(without string, keys ...string) error {
 	left := false
 	err = eachRecord(t.Tx, Persons, func(k string, r personRecord) error {
 		isActiveOwner := r.Role == wire.RoleOwner && !r.isLocked() && keyed[k]
-		left = left || (k != without && isActiveOwner)
+		if k != without && isActiveOwner {
+			left = true
+		}
 		return nil
 	})
 	if err == nil && !left {
@@ -434,7 +440,8 @@ func (e *revocations) summary() store.PersonChangeResult {
 func (t *tx) collectRevocations(person, key string, everything bool, since time.Time) (*revocations, error) {
 	e := &revocations{}
 	err := eachRecord(t.Tx, Sessions, func(k string, r sessionRecord) error {
-		if r.Person == person && (key == "" || r.KeyFingerprint == key) {
+		matchesKey := key == "" || r.KeyFingerprint == key
+		if r.Person == person && matchesKey {
 			e.sessionDigests = append(e.sessionDigests, k)
 		}
 		return nil

@@ -238,7 +238,8 @@ func (n *submission) storeReleaseOrder(o *order.Order, events []audit.Event) err
 // dropOutdatedReleaseOrders cancels and unlists the orders that the success of a release's order has outdated.
 func (s *Core) dropOutdatedReleaseOrders(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
 	confirmed := o.IsVersionConfirmedBy(reported)
-	if !confirmed && (o.Extra.SubmitterRank == order.RankOther || !o.Extra.Release.IsRemoval()) {
+	isTrustedRemoval := o.Extra.SubmitterRank != order.RankOther && o.Extra.Release.IsRemoval()
+	if !confirmed && !isTrustedRemoval {
 		t.unindexReleaseOrder(o.SeqNumber, o.Extra)
 		return nil
 	}
@@ -273,7 +274,8 @@ func (s *Core) dropOutdatedReleaseOrders(t *tx, o *order.Order, reported []wire.
 // raiseProvenVersion raises order.Release.LatestProvenVersion.
 func (t *tx) raiseProvenVersion(mark *wire.ReleaseMark) error {
 	r, known, err := getRecord[order.Release](t, Releases, mark.Name)
-	if !known || (r.LatestProvenVersion != nil && r.LatestProvenVersion.Number >= mark.Number) {
+	isProven := r.LatestProvenVersion != nil && r.LatestProvenVersion.Number >= mark.Number
+	if !known || isProven {
 		return err
 	}
 	r.LatestProvenVersion = mark

@@ -92,7 +92,8 @@ func (n *submission) validateAndLoadBatch(by machine.Requester, anyPacing bool) 
 		return order.ErrNotYours
 	case ofColleague && n.batch == nil:
 		return store.ErrNotFound
-	case !ofColleague && (n.batch == nil || !n.batch.SubmittedBy(n.requester)):
+	case ofColleague: // add to the colleague's batch
+	case n.batch == nil || !n.batch.SubmittedBy(n.requester):
 		n.batch = order.NewBatch(n.BatchSubmission, n.requester, n.now)
 	}
 
@@ -171,7 +172,7 @@ func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, err
 		switch {
 		case err != nil:
 			return store.OrderResult{}, err
-		case same && (!yields || holder.StateAt(n.now) == wire.OrderWaiting):
+		case same && !yields, same && holder.StateAt(n.now) == wire.OrderWaiting:
 			return store.OrderResult{Order: holder, AlreadyStored: true}, nil
 		case !yields:
 			return store.OrderResult{Err: order.ErrIDTaken}, nil
@@ -182,7 +183,7 @@ func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, err
 	if err != nil {
 		return store.OrderResult{}, err
 	}
-	if previous != nil && (n.RetryRound <= previous.Extra.RetryRound || !wire.IsEndedOrderState(previous.StateAt(n.now))) {
+	if previous != nil && !n.mayRetry(previous) {
 		return store.OrderResult{Err: order.ErrInBatch}, nil
 	}
 
@@ -207,6 +208,11 @@ func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, err
 	return store.OrderResult{Order: o}, n.storeNewOrder(o, sub.SealedOrder)
 }
 
+// mayRetry reports whether the submission may replace a machine's earlier order in the same batch.
+func (n *submission) mayRetry(previous *order.Order) bool {
+	return n.RetryRound > previous.Extra.RetryRound && wire.IsEndedOrderState(previous.StateAt(n.now))
+}
+
 // existingBatchOrder returns the order that the batch has for a machine, or nil.
 func (n *submission) existingBatchOrder(machine string) (*order.Order, error) {
 	if n.batch.FirstOrderNumber == 0 {
@@ -227,7 +233,9 @@ func (n *submission) holderMustYieldID(holder *order.Order, r *machine.Row) (boo
 		if err != nil {
 			return false, err
 		}
-		trusted.IDHolderTrusted = trusted.IDHolderTrusted || (key.Person == holder.Submitter && holder.Submitter != n.requester.Person)
+		if key.Person == holder.Submitter && holder.Submitter != n.requester.Person {
+			trusted.IDHolderTrusted = true
+		}
 		trusted.NewcomerTrusted = trusted.NewcomerTrusted || key.Person == n.requester.Person
 	}
 

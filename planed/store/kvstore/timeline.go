@@ -43,9 +43,12 @@ func BeginTimelineEpoch(t Tx, now time.Time) error {
 func (s *Core) RecordRollback(ctx context.Context, e store.RollbackEvidence, now time.Time) (bool, error) {
 	return updateWithResult(ctx, s, func(t *tx) (bool, error) {
 		timeline, err := timelineOf(t)
-		isNew := e.Epoch >= timeline.EpochMilli
-		if err != nil || (!isNew && timeline.UnresolvedRollback == nil) {
+		if err != nil {
 			return false, err
+		}
+		isNew := e.Epoch >= timeline.EpochMilli
+		if !isNew && timeline.UnresolvedRollback == nil {
+			return false, nil
 		}
 
 		r := cmp.Or(timeline.UnresolvedRollback, &store.Rollback{NoticedAt: now.UTC()})

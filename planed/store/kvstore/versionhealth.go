@@ -145,7 +145,8 @@ func anyMachineReportsHealth(t Reader, mark wire.ReleaseMark, fails bool) (bool,
 			}
 			return nil
 		})
-		if len(ids) == 0 || (err != nil && !errors.Is(err, errStopScan)) {
+		scanFailed := err != nil && !errors.Is(err, errStopScan)
+		if len(ids) == 0 || scanFailed {
 			return false, err
 		}
 

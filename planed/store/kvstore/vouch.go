@@ -103,7 +103,8 @@ func (t *tx) appendAuditWithSigner(p rightschange.Proof, events ...audit.Event) 
 // person who has none yet can add one by signing with an ordinary key.
 func (t *tx) checkPersonChangeVouched(c store.PersonChange) error {
 	p := c.By.RightsProof
-	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.PersonName && isSecurityKey(*c.AddKey) {
+	addsOwnKey := c.AddKey != nil && c.By.Person == c.PersonName
+	if p.NeedsTouch && addsOwnKey && isSecurityKey(*c.AddKey) {
 		ownKeys, err := keysOf(t.Tx, c.PersonName)
 		if err != nil {
 			return err

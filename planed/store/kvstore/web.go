@@ -1,7 +1,6 @@
 package kvstore
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -61,17 +60,27 @@ func parentLoginEnded(t Reader, r sessionRecord) (bool, error) {
 // sessionPrincipal returns the owner of a valid session of one kind, or ErrNotFound.
 func sessionPrincipal(t Reader, d secret.Digest, kind string, now time.Time) (store.Principal, error) {
 	r, ok, err := getRecord[sessionRecord](t, Sessions, d.Hex())
+	if err != nil {
+		return store.Principal{}, err
+	}
 	if !ok || r.Kind != kind || !now.Before(r.ExpiresAt) {
-		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
+		return store.Principal{}, store.ErrNotFound
 	}
 
 	p, ok, err := getRecord[personRecord](t, Persons, r.Person)
+	if err != nil {
+		return store.Principal{}, err
+	}
 	if !ok || p.isLocked() {
-		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
+		return store.Principal{}, store.ErrNotFound
 	}
 
-	if ended, err := parentLoginEnded(t, r); ended {
-		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
+	ended, err := parentLoginEnded(t, r)
+	if err != nil {
+		return store.Principal{}, err
+	}
+	if ended {
+		return store.Principal{}, store.ErrNotFound
 	}
 
 	return withKeyLimits(t, store.Principal{Kind: "person", Name: r.Person, Person: r.Person, Role: p.Role,

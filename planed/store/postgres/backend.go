@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -142,8 +141,9 @@ func (s *Store) runWithLedgerLock(ctx context.Context, m txMode, f func(*tx) err
 
 // queueLockedWrite queues a statement that needs the ledger lock.
 func (t *tx) queueLockedWrite(sql string, in ...any) error {
-	if t.operationWrote = true; !t.mode.takesLedgerLock {
-		t.firstErr = cmp.Or(t.firstErr, errNeedsLock)
+	t.operationWrote = true
+	if !t.mode.takesLedgerLock && t.firstErr == nil {
+		t.firstErr = errNeedsLock
 	}
 	if t.queuedStatements.Len() >= 1000 { // send now, because a larger batch might exceed the round-trip timeout
 		t.sendQueued()

@@ -112,7 +112,8 @@ func (s *Store) heartbeat(ctx context.Context) error {
 	st := &s.status
 	st.Lock()
 	policy, jumped := st.presencePolicy, st.clockJumped(s.opts.Now())
-	deaf := st.hotUpdateResult.recentErr() != nil || (st.isServing != nil && !st.isServing())
+	stoppedServing := func() bool { return st.isServing != nil && !st.isServing() }
+	deaf := st.hotUpdateResult.recentErr() != nil || stoppedServing()
 	blocked := slices.ContainsFunc([]attemptResult{st.heartbeatResult, st.hotUpdateResult, st.commitResult},
 		func(o attemptResult) bool { return hasSQLState(o.recentErr(), "57014") })
 	st.Unlock()
@@ -188,7 +189,10 @@ func (s *Store) Epoch() machine.Epoch {
 func (s *Store) Ping(context.Context) error {
 	s.status.Lock()
 	defer s.status.Unlock()
-	return cmp.Or(s.status.heartbeatResult.err, s.status.hotUpdateResult.recentErr())
+	if err := s.status.heartbeatResult.err; err != nil {
+		return err
+	}
+	return s.status.hotUpdateResult.recentErr()
 }
 
 // CountMachines implements store.Machines. Changes by other replicas become visible at the next heartbeat.

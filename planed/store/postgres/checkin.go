@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -45,8 +44,11 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 		}
 		return lazy
 	})
-	if err != nil || done {
-		return out, cmp.Or(err, refusal)
+	if err != nil {
+		return out, err
+	}
+	if done {
+		return out, refusal
 	}
 
 	return s.ApplyFullCheckIn(ctx, c, out)
@@ -156,7 +158,10 @@ func (t *tx) writeChangedHotRows(ids [][]byte, rows []hotRow, lost map[string]bo
 	var turns, times []int64
 	for i := range rows {
 		r := &rows[i]
-		if pulse := r.PackPulse(); r.storedPulse != nil && (r.heardChanged || !bytes.Equal(pulse, r.storedPulse)) {
+		if r.storedPulse == nil {
+			continue
+		}
+		if pulse := r.PackPulse(); r.heardChanged || !bytes.Equal(pulse, r.storedPulse) {
 			changed, pulses, turns, times = append(changed, ids[i]), append(pulses, pulse), append(turns, r.seenRevision), append(times, r.heardAtMicros)
 			lost[string(ids[i])] = true
 		}

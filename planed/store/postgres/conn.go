@@ -85,7 +85,10 @@ func (s *Store) runTx(ctx context.Context, m txMode, f func(*tx) error) error {
 			}
 			t.queuePlaneCheck()
 			if err := f(t); err != nil {
-				return cmp.Or(t.firstErr, err)
+				if t.firstErr != nil {
+					return t.firstErr
+				}
+				return err
 			}
 			if m.beginSQL != "" {
 				t.queueExec(`COMMIT`)
@@ -97,7 +100,11 @@ func (s *Store) runTx(ctx context.Context, m txMode, f func(*tx) error) error {
 
 func retryOnConflict(once bool, f func() error) error {
 	for n, start := 1, time.Now(); ; n++ {
-		if err := f(); once || n == maxAttempts || !isRetryableConflict(err) || time.Since(start) > roundTripTimeout {
+		err := f()
+		if once || !isRetryableConflict(err) {
+			return err
+		}
+		if n == maxAttempts || time.Since(start) > roundTripTimeout {
 			return err
 		}
 		time.Sleep(rand.N(backoff.Doubled(time.Millisecond, n, roundTripTimeout)))
@@ -112,7 +119,7 @@ func (s *Store) poolFor(ctx context.Context, m txMode) (*pgxpool.Pool, chan stru
 	case m.takesLedgerLock:
 		return s.writerPool, nil
 	// An urgent call also uses the pool for check-ins, unless it has its own timeout, which marks it as a slow query.
-	case m.useCheckInPool || (store.IsUrgent(ctx) && m.roundTripTimeout == 0):
+	case m.useCheckInPool, store.IsUrgent(ctx) && m.roundTripTimeout == 0:
 		return s.checkInPool, nil
 	case m.forMachineRequest:
 		return s.pool, s.machineRequestSem
@@ -268,8 +275,10 @@ func (t *tx) query(sql string, in, out args, f func() error) error {
 		return nil
 	})
 
-	err := t.sendQueued()
-	return cmp.Or(err, stopped)
+	if err := t.sendQueued(); err != nil {
+		return err
+	}
+	return stopped
 }
 
 // execRowsAffected sends a statement and returns how many rows it changed.

@@ -143,7 +143,7 @@ func verifyRemoteServers(c *pgconn.Config) {
 		}
 
 		// pgx lists a server again for its fallback without TLS. Another mode can come only from a service file.
-		fallsBack := i+1 < len(all) && all[i+1].TLSConfig == nil && all[i+1].Host == server.Host && all[i+1].Port == server.Port
+		fallsBack := i+1 < len(all) && isPlainFallback(all[i+1], server)
 		if fallsBack {
 			i++
 		}
@@ -153,4 +153,9 @@ func verifyRemoteServers(c *pgconn.Config) {
 		}
 	}
 	c.Fallbacks = kept[1:]
+}
+
+// isPlainFallback reports whether next is the same server without TLS.
+func isPlainFallback(next, server *pgconn.FallbackConfig) bool {
+	return next.TLSConfig == nil && next.Host == server.Host && next.Port == server.Port
 }

@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -54,7 +53,9 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p queueOpt
 			}
 
 			for _, j := range group {
-				j.err = cmp.Or(err, j.err)
+				if err != nil {
+					j.err = err
+				}
 				close(j.done)
 			}
 		}
@@ -66,11 +67,13 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p queueOpt
 // gatherGroup waits for a job, and collects more until the given time. It refuses jobs that have waited too long.
 func (l *jobQueue[T]) gatherGroup(ctx context.Context, until time.Time) (group []*job[T]) {
 	// Sleeping in steps is cheaper than waking up for each job.
-	for time.Until(until) > 0 && (l.alwaysDelay || len(l.jobs) < l.maxGroup) {
+	wantsMore := func() bool { return l.alwaysDelay || len(l.jobs) < l.maxGroup }
+	for time.Until(until) > 0 && wantsMore() {
 		time.Sleep(min(time.Until(until), l.gatherDelay/4))
 	}
 
-	for len(group) == 0 || (len(group) < l.maxGroup && len(l.jobs) > 0) {
+	canTakeQueued := func() bool { return len(group) < l.maxGroup && len(l.jobs) > 0 }
+	for len(group) == 0 || canTakeQueued() {
 		select {
 		case <-ctx.Done():
 			return group

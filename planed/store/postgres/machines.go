@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -121,8 +120,11 @@ func (t *tx) Machine(id string) (*machine.Row, error) {
 		where += ` FOR UPDATE OF m` // lock the row, because UpdateMachine can write it without the ledger lock
 	}
 	rows, err := t.machinesWhere(where, []byte(id))
-	if err != nil || len(rows) == 0 {
-		return nil, cmp.Or(err, store.ErrNotFound)
+	if err != nil {
+		return nil, err
+	}
+	if len(rows) == 0 {
+		return nil, store.ErrNotFound
 	}
 	return rows[0], nil
 }

@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +48,13 @@ func (s *Store) Stats() store.Stats {
 	}
 	st.cachedStats, st.dbSizeReadAt = n, sized
 	n.QueuedWrites, n.LastFlush = len(s.ledgerUpdates.jobs), timeFromMicros(st.epoch.lastAliveMicros)
-	if err := cmp.Or(err, st.hotUpdateResult.recentErr(), st.commitResult.recentErr()); err != nil {
+	if err == nil {
+		err = st.hotUpdateResult.recentErr()
+	}
+	if err == nil {
+		err = st.commitResult.recentErr()
+	}
+	if err != nil {
 		n.WriteError = err.Error()
 	}
 

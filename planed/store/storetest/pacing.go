@@ -64,8 +64,11 @@ func (m *pacingModel) open() bool {
 		slots = max(p.Canary, p.MaxFailed+m.succeeded) - failures
 	}
 
-	canaries := m.succeeded >= p.Canary || (failures == 0 && m.succeeded+running < p.Canary)
-	return m.closed == "" && running < slots && canaries && (p.MaxFailed == 0 || failures < p.MaxFailed)
+	hasCanarySlot := failures == 0 && m.succeeded+running < p.Canary
+	canaries := m.succeeded >= p.Canary || hasCanarySlot
+	hasSlot := running < slots && canaries
+	isBelowFailureLimit := p.MaxFailed == 0 || failures < p.MaxFailed
+	return m.closed == "" && hasSlot && isBelowFailureLimit
 }
 
 func (m *pacingModel) close(state string) {
@@ -109,7 +112,9 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 		}
 	}
 
-	want := (b.state == wire.OrderClaimed && !b.has) || (b.state == wire.OrderWaiting && m.open() && !m.now.Before(b.retryAt))
+	isRedelivered := b.state == wire.OrderClaimed && !b.has
+	isDue := b.state == wire.OrderWaiting && m.open() && !m.now.Before(b.retryAt)
+	want := isRedelivered || isDue
 	offer, err := m.s.ClaimOrder(m.ctx, b.request(m.now), c)
 	if err != nil || (offer.Order != nil) != want {
 		t.Fatalf("the machine gets an order: %v, want %v: %v", offer.Order != nil, want, err)
@@ -147,7 +152,8 @@ func (m *pacingModel) exit(t *rapid.T, b *pacedBox, code int) {
 		m.succeeded++
 	default:
 		m.failed++
-		if m.succeeded < m.pacing.Canary || (m.pacing.MaxFailed > 0 && m.failed >= m.pacing.MaxFailed) {
+		reachedLimit := m.pacing.MaxFailed > 0 && m.failed >= m.pacing.MaxFailed
+		if m.succeeded < m.pacing.Canary || reachedLimit {
 			m.close(wire.BatchFailed)
 		}
 	}
