@@ -75,7 +75,8 @@ func (c *Catalog) VendorBuildsFor(goos, goarch string) (builds []PlatformBuild, 
 	for _, f := range found {
 		e := f.LockEntry
 		isActiveFile := e.FileName != "" && f.State != StateShadowed && !isPinned[e.FileName]
-		if f.IsBundled || f.Kind == sdk.KindTransport || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
+		isVendorBuild := !f.IsBundled && f.Kind != sdk.KindTransport
+		if !isVendorBuild || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
 			continue
 		}
 

@@ -82,12 +82,13 @@ func acceptTargetConn(l *net.UnixListener) (net.Conn, error) {
 	}
 
 	fds, err := parsePassedFDs(oob[:oobn])
-	if err == nil && n == 1 && b[0] == sdk.HandoverStream && len(fds) == 0 {
+	hasMarker := err == nil && n == 1
+	if hasMarker && b[0] == sdk.HandoverStream && len(fds) == 0 {
 		return u, u.SetReadDeadline(time.Time{})
 	}
 
 	u.Close()
-	if err == nil && n == 1 && b[0] == sdk.HandoverDescriptor && len(fds) == 1 {
+	if hasMarker && b[0] == sdk.HandoverDescriptor && len(fds) == 1 {
 		f := os.NewFile(uintptr(fds[0]), "transport")
 		defer f.Close()
 		return net.FileConn(f) // FileConn fails if the file descriptor is not a socket

@@ -342,10 +342,12 @@ func checkNotWritableByOthers(p string) error {
 
 	perm, sticky := st.Mode().Perm(), st.IsDir() && st.Mode()&fs.ModeSticky != 0
 	byGroup := perm&0o020 != 0
-	if sys, ok := st.Sys().(*syscall.Stat_t); byGroup && !sticky && perm&0o002 == 0 && ok {
+	byOthers := perm&0o002 != 0
+	onlyByGroup := byGroup && !byOthers && !sticky
+	if sys, ok := st.Sys().(*syscall.Stat_t); ok && onlyByGroup {
 		byGroup = !isMacAdminGroup(runtime.GOOS, sys.Gid) && !isUserPrivateGroup(sys.Gid)
 	}
-	if (byGroup || perm&0o002 != 0) && !sticky {
+	if isWritable := byGroup || byOthers; isWritable && !sticky {
 		return fmt.Errorf("other accounts can write to %s (mode %04o)", p, perm)
 	}
 

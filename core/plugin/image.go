@@ -50,7 +50,8 @@ func openPluginFile(path string) (*os.File, fileStamp, error) {
 
 	var st unix.Stat_t
 	err = unix.Fstat(int(f.Fd()), &st)
-	if err == nil && (st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size > maxPluginSize) {
+	isLoadable := st.Mode&unix.S_IFMT == unix.S_IFREG && st.Size <= maxPluginSize
+	if err == nil && !isLoadable {
 		err = fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPluginSize)
 	}
 	if err != nil {

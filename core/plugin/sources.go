@@ -248,7 +248,8 @@ func isSubcommandName(file string) bool {
 	name, hasPrefix := strings.CutPrefix(file, "fleet-")
 	kind, _, hasKind := strings.Cut(name, "-")
 	isPluginKind := hasKind && isPluginName("fleet-"+kind+"-x")
-	return hasPrefix && name != "" && !isPluginKind && !strings.Contains(name, ".")
+	isBareWord := name != "" && !strings.Contains(name, ".")
+	return hasPrefix && isBareWord && !isPluginKind
 }
 
 func errNotPluginName(file string) error {

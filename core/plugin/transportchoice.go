@@ -74,12 +74,13 @@ func CheckTransportOptions(d sdk.Description, options map[string]string) error {
 func CheckTargetSupported(d sdk.Description, t sdk.Target) error {
 	lacks := func(way string) bool { return !slices.Contains(d.Ways, way) }
 	var problem string
+	isDirect := len(t.Jumps) == 0 && t.Proxy.Command == ""
 	switch {
 	case len(t.Jumps) > 0 && lacks(sdk.WayJumps):
 		problem = "does not support jump hosts"
 	case t.Proxy.Command != "" && lacks(sdk.WayProgram):
 		problem = "does not support a ProxyCommand"
-	case len(t.Jumps) == 0 && t.Proxy.Command == "" && len(d.Ways) > 0 && lacks(sdk.WayDirect):
+	case isDirect && len(d.Ways) > 0 && lacks(sdk.WayDirect):
 		return fault.Usagef("cannot reach %s: the transport %s needs a jump host or a ProxyCommand", t.Destination, d.Name)
 	default:
 		return nil

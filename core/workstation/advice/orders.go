@@ -82,7 +82,10 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 	}
 
 	isLatest := func(r planner.Summary) bool {
-		return r.BlockingProblem == nil && r.Latest != nil && r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
+		if r.BlockingProblem != nil || r.Latest == nil {
+			return false
+		}
+		return r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}
 
 	switch {

@@ -21,7 +21,8 @@ func (f *Facts) genericAlertItems() (items []Item) {
 	for _, kind := range alertkind.Kinds {
 		teamKnowsMore := kind.Name == alertkind.KeyExpiring && f.Team != nil
 		depotSaidMore := kind.Name == alertkind.DepotFull && f.depotReportsLowSpace()
-		if kind.MachineConcern != nil || kind.DescribedByClient || teamKnowsMore || depotSaidMore {
+		hasOwnItem := kind.MachineConcern != nil || kind.DescribedByClient
+		if hasOwnItem || teamKnowsMore || depotSaidMore {
 			continue
 		}
 		for _, p := range kind.FindProblems(&f.Overview, f.Now) {
@@ -158,7 +159,8 @@ func (f *Facts) rotationItem(kind string, behind int) Item {
 		remedy.Fix("wait; each machine switches at its next check-in"))
 	var ids []string
 	for _, s := range f.RotationsByKind[kind].Stragglers {
-		if s.Machine != "" && !s.LeftBehind && s.Presence != wire.Present && len(ids) < wire.MaxOverviewNames {
+		isAwaitedOffline := !s.LeftBehind && s.Presence != wire.Present
+		if s.Machine != "" && isAwaitedOffline && len(ids) < wire.MaxOverviewNames {
 			ids = append(ids, s.Machine)
 			it.Machines = append(it.Machines, phrase.MachineNameOrID(s.Name, s.Machine))
 		}
@@ -183,7 +185,10 @@ func (f *Facts) rotationItem(kind string, behind int) Item {
 }
 
 func (f *Facts) depotReportsLowSpace() bool {
-	return f.DepotUsage != nil && (f.DepotUsage.UsedPercent() >= DepotWarnPercent || f.DepotUsage.LowOnInodes)
+	if f.DepotUsage == nil {
+		return false
+	}
+	return f.DepotUsage.UsedPercent() >= DepotWarnPercent || f.DepotUsage.LowOnInodes
 }
 
 // depotSpaceItems returns an item for the depot, and for each share of it, that is nearly full.

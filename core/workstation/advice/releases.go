@@ -18,7 +18,8 @@ import (
 )
 
 func (f *Facts) allReleaseItems() (items []Item) {
-	hasOtherItem := f.ClockSkewErr != nil || depot.SeemsDown(f.ReleasesErr) || (f.Team != nil && f.Team.SyncErr != nil)
+	teamSyncFailed := f.Team != nil && f.Team.SyncErr != nil
+	hasOtherItem := f.ClockSkewErr != nil || depot.SeemsDown(f.ReleasesErr) || teamSyncFailed
 	if f.ReleasesErr != nil && !hasOtherItem {
 		items = append(items, f.depotErrorItem("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
@@ -301,7 +302,8 @@ func (f *Facts) awaitingWindowItems(r planner.Summary) []Item {
 	var empty []planner.MachineSummary
 	var names []string
 	for _, m := range r.Machines {
-		if m.OrderAwaitingWindow != nil && m.InstalledVersion == "" && m.TargetVersion != "" && m.Presence == wire.Present {
+		awaitsFirstVersion := m.InstalledVersion == "" && m.TargetVersion != ""
+		if m.OrderAwaitingWindow != nil && awaitsFirstVersion && m.Presence == wire.Present {
 			empty = append(empty, m)
 			names = append(names, m.Name)
 		}

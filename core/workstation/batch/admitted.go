@@ -49,8 +49,11 @@ func (f *Finder) audienceKeyViaAdmission(ctx context.Context, m lookup.Machine, 
 	}
 
 	oneTime, err := f.Plane.Admissions().OneTimePublicKeys(m.ID)
-	if err != nil || (kept.SealSecret.Empty() && oneTime.SigningKey == "") {
+	if err != nil {
 		return known, err
+	}
+	if kept.SealSecret.Empty() && oneTime.SigningKey == "" {
+		return known, nil
 	}
 
 	row, err := f.Client.Machine(ctx, m.ID)
@@ -123,7 +126,8 @@ func (p *Plan) adjustForUnjoined(ctx context.Context) {
 			po.agent = planeclient.AgentSupport{}
 		}
 
-		leftOut := notJoined && (po.job.Filter != nil || po.job.Work.Release != nil)
+		isOptional := po.job.Filter != nil || po.job.Work.Release != nil
+		leftOut := notJoined && isOptional
 		if leftOut {
 			unused = append(unused, po.DisplayName())
 		}

@@ -73,8 +73,11 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 // StopFailed reports whether an order will keep running, because its stop request could not be sent or the machine
 // rejected it.
 func (s *Cancellation) StopFailed(o wire.OrderRecord) bool {
+	if wire.IsEndedOrderState(o.State) {
+		return false
+	}
 	obeyed := o.StopStatus == "" || o.StopStatus == wire.StopSent || o.StopStatus == wire.StopAccepted
-	return !wire.IsEndedOrderState(o.State) && (s.StopErrByMachine[o.Machine] != nil || !obeyed)
+	return s.StopErrByMachine[o.Machine] != nil || !obeyed
 }
 
 // CheckAllEnded returns an error unless all the orders have ended. "stopped" is true if the user passed --running, so that

@@ -106,7 +106,8 @@ func (j *Job) sharesMachineWithOpenOrder(orders []wire.OrderRecord) bool {
 // away does not count, or a nightly job would warn for as long as one laptop sleeps.
 func (j *Job) mayOverlapInTime(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
-		return !o.Silent && (!wire.IsEndedOrderState(o.State) || o.Awaits != "")
+		isUnfinished := !wire.IsEndedOrderState(o.State) || o.Awaits != ""
+		return !o.Silent && isUnfinished
 	}
 	isAway := func(reason string) bool {
 		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped

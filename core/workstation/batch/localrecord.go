@@ -56,7 +56,8 @@ func (p *Plan) correctLocalRecords(records []*pendingRecord) {
 	for _, r := range records {
 		before := r.Submission
 		r.splitOrderedAndMissed(func(po *PendingOrder) bool {
-			return po.PlaneRecord.ID != "" || (po.responseLost && !r.hasEarlierSameID[po.ID])
+			mayHaveArrived := po.responseLost && !r.hasEarlierSameID[po.ID]
+			return po.PlaneRecord.ID != "" || mayHaveArrived
 		})
 		for _, po := range r.orders {
 			if po.PlaneRecord.ID != "" {

@@ -259,8 +259,11 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 	}
 
 	current, err = f.filterToIntendedSubmitter(ctx, ref, current)
-	if err != nil || len(current) == 0 {
-		return exact, cmp.Or(err, exactErr)
+	if err != nil {
+		return exact, err
+	}
+	if len(current) == 0 {
+		return exact, exactErr
 	}
 
 	return current[0], nil

@@ -94,7 +94,8 @@ func (j *Job) windowLabelApplies(machine string) bool {
 // comes from --window, or from the batch that the job retries. It is always false for a release, where Job.UsesLabelWindowByMachine
 // decides.
 func (j *Job) overridesLabelWindow() bool {
-	return j.Work.Release == nil && (j.WindowChosen || !j.Work.Window.IsZero())
+	hasOwnWindow := j.WindowChosen || !j.Work.Window.IsZero()
+	return j.Work.Release == nil && hasOwnWindow
 }
 
 // applyWindowLabels reads each machine's fleet.window label where it applies. It leaves out a machine whose label is

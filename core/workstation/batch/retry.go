@@ -241,7 +241,8 @@ func (f *Finder) MachinesByLaterBatch(ctx context.Context, b *wire.Batch, retry 
 	for _, filter := range filters {
 		err := f.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			own := o.Batch == b.ID && o.Submitter == b.Submitter
-			if unseen[o.Machine] && !own && !o.IsRelay && o.StartedAt != nil { // orders arrive newest first
+			hasRunCommand := !o.IsRelay && o.StartedAt != nil
+			if unseen[o.Machine] && !own && hasRunCommand { // orders arrive newest first
 				delete(unseen, o.Machine)
 				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 				later[name] = append(later[name], phrase.MachineNameOrID(o.MachineName, o.Machine))

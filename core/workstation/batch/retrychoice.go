@@ -57,12 +57,18 @@ func wasCancelledByUser(o wire.OrderRecord) bool {
 
 // ShouldRetry reports whether a retry repeats the order.
 func (n *RetryScope) ShouldRetry(o wire.OrderRecord) bool {
-	return needsRetry(o) || (n.WithCancelled && wasCancelledByUser(o))
+	if needsRetry(o) {
+		return true
+	}
+	return n.WithCancelled && wasCancelledByUser(o)
 }
 
 func needsRetry(o wire.OrderRecord) bool {
-	return !o.WasRetried && o.Code != wire.OrderMachineDeleted &&
-		(o.Failed() || CancelledByFailuresError(o) != nil || o.OutcomeLostInRestore() || o.Code == wire.OrderNotRun)
+	if o.WasRetried || o.Code == wire.OrderMachineDeleted {
+		return false
+	}
+	wasSkipped := CancelledByFailuresError(o) != nil || o.Code == wire.OrderNotRun
+	return o.Failed() || wasSkipped || o.OutcomeLostInRestore()
 }
 
 // HasSkippedCancelledOrders reports whether a retry leaves out orders that a user has cancelled.

@@ -113,7 +113,10 @@ func parseAndVerifyRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	m := &teamRecord{signerFingerprint: key, orderDigestByMachine: map[string]string{}}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // a retry must not lose an option that this fleet does not know
-	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.IdentityDigest) || len(m.Work.Argv) == 0 {
+	if decoder.Decode(m) != nil {
+		return nil, errNoRecord
+	}
+	if m.Schema != schemaRecord || m.Team != string(v.Chain.IdentityDigest) || len(m.Work.Argv) == 0 {
 		return nil, errNoRecord
 	}
 	if !mayRunAnyCommand(v, key) { // a limited or removed key must not attribute its command to another key
@@ -163,12 +166,15 @@ func (m *teamRecord) sampleOrder() *wire.Order {
 // matchesOrderAndEvidence reports whether this is a true record of the order: it lists the order, and matches any evidence that the
 // machine reported.
 func (m *teamRecord) matchesOrderAndEvidence(o wire.OrderRecord) bool {
-	return m.listsOrder(o) && (o.ResultProof.TeamRecordEvidence == "" || o.ResultProof.TeamRecordEvidence == m.expectedEvidenceDigest)
+	evidence := o.ResultProof.TeamRecordEvidence
+	isContradicted := evidence != "" && evidence != m.expectedEvidenceDigest
+	return m.listsOrder(o) && !isContradicted
 }
 
 // listsOrder reports whether the record lists this order. Unlike matchesOrderAndEvidence, it does not check the machine's evidence.
 func (m *teamRecord) listsOrder(o wire.OrderRecord) bool {
 	digest, named := m.orderDigestByMachine[o.Machine]
 	sameOrder := m.BatchID == o.Batch && m.OrderID == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)
-	return named && sameOrder && (o.ResultProof.OrderDigestPrefix == "" || o.ResultProof.OrderDigestPrefix == digest)
+	fitsProof := o.ResultProof.OrderDigestPrefix == "" || o.ResultProof.OrderDigestPrefix == digest
+	return named && sameOrder && fitsProof
 }

@@ -149,7 +149,10 @@ func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 	defer cancel()
 	for _, d := range p.teamRecordDrafts {
 		used := slices.ContainsFunc(p.Pending, func(po *PendingOrder) bool {
-			return po.job == d.job && po.plaintextOrder != nil && (po.responseLost || po.PlaneRecord.ExpiresAt.Equal(po.plaintextOrder.ExpiresAt.Time))
+			if po.job != d.job || po.plaintextOrder == nil {
+				return false
+			}
+			return po.responseLost || po.PlaneRecord.ExpiresAt.Equal(po.plaintextOrder.ExpiresAt.Time)
 		})
 		if d.uploaded && !used {
 			p.client.teamShelf().Delete(ctx, p.client.reservation, d.objectName) // on an error, the record stays until it expires

@@ -92,7 +92,8 @@ func postpone(pending Order, o Status, upload Upload, now time.Time) Action {
 		return Action{AskAgain, pending, failure}
 	}
 
-	idle, limit := now.Sub(cmp.Or(pending.ProgressAt, cmp.Or(o.EndedAt, o.StartedAt).Time)), stuckAfter
+	reportedAt := cmp.Or(o.EndedAt, o.StartedAt).Time
+	idle, limit := now.Sub(cmp.Or(pending.ProgressAt, reportedAt)), stuckAfter
 	if upload.InBucket {
 		limit = stuckInBucketAfter
 	}

@@ -45,8 +45,11 @@ func (s MachineKeys) AudienceKey(machine string) (a AudienceKeyRecord, err error
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	if err := durable.ReadJSON(s.plane.filePath(audienceKeyDir, machine), &a); err != nil || (a.Value != "" && a.MachineName != "") {
+	if err := durable.ReadJSON(s.plane.filePath(audienceKeyDir, machine), &a); err != nil {
 		return a, err
+	}
+	if a.Value != "" && a.MachineName != "" {
+		return a, nil
 	}
 	shared, err := s.plane.TeamEntries().appliedEntries()
 	a.MachineName = cmp.Or(a.MachineName, shared[machine].Name)
@@ -62,7 +65,10 @@ func (s MachineKeys) MachineName(machine string) (string, error) {
 	}
 
 	own, ownErr := s.AudienceKey(machine)
-	return own.MachineName, cmp.Or(err, ownErr)
+	if err != nil {
+		return own.MachineName, err
+	}
+	return own.MachineName, ownErr
 }
 
 // FindKnownMachine looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
@@ -204,7 +210,11 @@ func (s MachineKeys) copyAudienceKeys(from *Plane) error {
 		}
 	}
 
-	return cmp.Or(err, s.plane.Admissions().copyAdmissions(from))
+	admissionsErr := s.plane.Admissions().copyAdmissions(from)
+	if err != nil {
+		return err
+	}
+	return admissionsErr
 }
 
 // ForgetDeletedMachines removes the links, encryption keys and unused admissions of machines that were deleted at the plane.

@@ -109,8 +109,8 @@ func (d BatchDir) hardLinkFrom(from BatchDir) error {
 	}
 
 	for _, e := range all {
-		if lerr := os.Link(from.Path(e.Name()), d.Path(e.Name())); !os.IsExist(lerr) {
-			err = cmp.Or(err, lerr)
+		if lerr := os.Link(from.Path(e.Name()), d.Path(e.Name())); err == nil && !os.IsExist(lerr) {
+			err = lerr
 		}
 	}
 

@@ -31,7 +31,10 @@ type furtherLogin struct {
 
 func (l furtherLogin) isExpired() bool {
 	age := time.Since(l.At).Abs() // a clock that was set back must not block logins for good
-	return age > furtherLoginPause || (!l.Failed && age > furtherLoginWindow)
+	if age > furtherLoginPause {
+		return true
+	}
+	return !l.Failed && age > furtherLoginWindow
 }
 
 // ReserveFurtherLogin counts a further login to a host, or returns an error if none may begin now (R32). All processes and jobs of
@@ -62,7 +65,8 @@ func (d Dirs) recordFurtherLogin(ctx context.Context, login furtherLogin) error 
 		file.Logins = slices.DeleteFunc(file.Logins, furtherLogin.isExpired)
 		same := slices.DeleteFunc(slices.Clone(file.Logins), func(l furtherLogin) bool { return l.Host != login.Host })
 		isPaused := slices.ContainsFunc(same, func(l furtherLogin) bool { return l.Failed })
-		if !login.Failed && (isPaused || len(same) >= maxFurtherLogins) {
+		mustWait := isPaused || len(same) >= maxFurtherLogins
+		if !login.Failed && mustWait {
 			return errNoFurtherLogin
 		}
 

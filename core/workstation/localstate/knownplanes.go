@@ -93,7 +93,10 @@ func (d Dirs) PlaneURLForHost(word string) string {
 	}
 	matches := slices.DeleteFunc(d.KnownPlanes(), func(known string) bool {
 		u, err := url.Parse(known)
-		return err != nil || (!strings.EqualFold(word, u.Hostname()) && !strings.EqualFold(word, u.Host))
+		if err != nil {
+			return true
+		}
+		return !strings.EqualFold(word, u.Hostname()) && !strings.EqualFold(word, u.Host)
 	})
 	if len(matches) != 1 {
 		return word

@@ -1,7 +1,6 @@
 package localstate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -158,7 +157,10 @@ func (s Login) RevokeOldSessions(ctx context.Context, connect func(url, rootsPEM
 		}
 		return s.writeRetiredSessions(slices.DeleteFunc(left, func(session retiredSession) bool { return ended[session.token.Digest()] }))
 	})
-	return cmp.Or(planeErr, err)
+	if planeErr != nil {
+		return planeErr
+	}
+	return err
 }
 
 // oldSessions returns the stored login sessions other than the current one.

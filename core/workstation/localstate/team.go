@@ -93,7 +93,8 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 		if err != nil {
 			return nil, err
 		}
-		if choice.Dir == dir || (v != nil && choice.TeamID == v.MemberList.TeamID) {
+		isSameTeam := v != nil && choice.TeamID == v.MemberList.TeamID
+		if choice.Dir == dir || isSameTeam {
 			all = append(all, p)
 		}
 	}

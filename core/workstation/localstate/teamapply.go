@@ -238,7 +238,8 @@ func (s TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry,
 // MachineKeys.SigningKey falls back to the team's key.
 func (s TeamEntries) dropStaleSigningKey(m teamdir.Machine, was appliedEntry) error {
 	path := s.plane.filePath(signingKeyDir, m.ID)
-	if (m.SigningKey == was.SigningKey && !m.Deleted) || !Exists(path) ||
+	isStillCurrent := m.SigningKey == was.SigningKey && !m.Deleted
+	if isStillCurrent || !Exists(path) ||
 		s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, SubjectMachineOrHost: m.ID}) {
 		return nil
 	}

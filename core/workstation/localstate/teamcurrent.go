@@ -88,7 +88,10 @@ func (s MemberLists) isUnknownListDigest(inForce *teamlist.Membership, digest st
 	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
 	isSide := slices.ContainsFunc(chain.OtherForkSides, func(s teamdir.ForkBranch) bool { return s.HeadListPin == list })
-	return list.Valid() && list != chain.CurrentListPin && !inForce.IsCurrentOrAncestor(list) && !isSide
+	if !list.Valid() || isSide {
+		return false
+	}
+	return list != chain.CurrentListPin && !inForce.IsCurrentOrAncestor(list)
 }
 
 // CheckNoNewerListInTeam is CheckNoNewerList for all machines of the team.
@@ -178,7 +181,8 @@ func isInLatestMemberList(inForce *teamlist.Membership, key wire.Signer) bool {
 
 func mayHaveFullAccess(report wire.MachineSigners, key wire.Signer) bool {
 	return slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool {
-		return r.Fingerprint == key.Fingerprint && (r.Kind == wire.SignerFull || r.Kind == wire.SignerUnstated)
+		mayBeFull := r.Kind == wire.SignerFull || r.Kind == wire.SignerUnstated
+		return r.Fingerprint == key.Fingerprint && mayBeFull
 	})
 }
 

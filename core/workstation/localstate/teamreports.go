@@ -13,7 +13,10 @@ func (s MemberLists) TeamReportUnlessForged(machine string, report wire.MachineS
 		return nil
 	}
 	key, err := s.plane.MachineKeys().SigningKey(machine)
-	if err != nil || (key != "" && key.Verify(machinekey.Signers, machine, report.TextToSign(), report.TeamReport.Signature) != nil) {
+	if err != nil {
+		return nil
+	}
+	if key != "" && key.Verify(machinekey.Signers, machine, report.TextToSign(), report.TeamReport.Signature) != nil {
 		return nil
 	}
 	return report.TeamReport

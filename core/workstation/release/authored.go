@@ -30,7 +30,9 @@ func (s *Snapshot) AdoptGoodVersions(ctx context.Context, keys ...string) (steps
 			done, err = s.adoptRevisionsAndSync(ctx, r, revisions, keys)
 		}
 		steps = append(steps, done...)
-		failed = cmp.Or(failed, err)
+		if failed == nil {
+			failed = err
+		}
 	}
 
 	return steps, failed

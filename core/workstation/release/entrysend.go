@@ -1,7 +1,6 @@
 package release
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -36,7 +35,10 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 			return err
 		})
 
-		if err := cmp.Or(err, planner.CheckEntryNotOlder(r, m, number)); err != nil {
+		if err != nil {
+			return nil, err
+		}
+		if err := planner.CheckEntryNotOlder(r, m, number); err != nil {
 			return nil, err
 		}
 
@@ -130,7 +132,8 @@ func (s *sender) encryptEntries(ctx context.Context, source batch.EachSource, ma
 	p := s.shelf.Client.Plane
 	for _, m := range machines {
 		known, err := p.MachineKeys().AudienceKey(m.ID)
-		if err == nil && known.Value == "" && m.Report.Admission == nil && s.shelf.Client.LearnKeyAfterJoin(ctx, m.ID) == nil { // it has just joined
+		mayHaveJustJoined := err == nil && known.Value == "" && m.Report.Admission == nil
+		if mayHaveJustJoined && s.shelf.Client.LearnKeyAfterJoin(ctx, m.ID) == nil {
 			known, err = p.MachineKeys().AudienceKey(m.ID)
 		}
 		if err != nil {

@@ -69,8 +69,10 @@ func fillEmptyDirViaScratch(dir string, fill func(scratch string) error) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if names, err := os.ReadDir(dir); err != nil || len(names) > 0 {
-		return cmp.Or(err, error(fault.Usagef("%s is not empty", dir).WithSteps(remedy.Fix("specify a new directory"))))
+	if names, err := os.ReadDir(dir); err != nil {
+		return err
+	} else if len(names) > 0 {
+		return fault.Usagef("%s is not empty", dir).WithSteps(remedy.Fix("specify a new directory"))
 	}
 
 	scratch, err := os.MkdirTemp(dir, ".incomplete-")
@@ -85,7 +87,9 @@ func fillEmptyDirViaScratch(dir string, fill func(scratch string) error) error {
 
 	written, err := os.ReadDir(scratch)
 	for _, entry := range written {
-		err = cmp.Or(err, os.Rename(filepath.Join(scratch, entry.Name()), filepath.Join(dir, entry.Name())))
+		if renameErr := os.Rename(filepath.Join(scratch, entry.Name()), filepath.Join(dir, entry.Name())); err == nil {
+			err = renameErr
+		}
 	}
 
 	return err
@@ -174,8 +178,11 @@ func unpackEntry(archive []byte, parent, path string) error {
 	}
 
 	top, err := os.ReadDir(scratch)
-	if err != nil || len(top) != 1 || top[0].Type()&fs.ModeSymlink != 0 { // a later --each would follow the symlink
-		return cmp.Or(err, errors.New("it is not a single file or directory"))
+	if err != nil {
+		return err
+	}
+	if len(top) != 1 || top[0].Type()&fs.ModeSymlink != 0 { // a later --each would follow the symlink
+		return errors.New("it is not a single file or directory")
 	}
 
 	return os.Rename(filepath.Join(scratch, top[0].Name()), path)

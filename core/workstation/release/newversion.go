@@ -119,7 +119,8 @@ func (s *sender) uploadPartsAndSealBody(ctx context.Context, r *history.Release,
 		s.makeAndAttachPatches(ctx, r, ready)
 	}
 
-	if v.FilesRevision == v.Number || (v.MarkedAsRollback && v.FilesRevision != 0) {
+	restoresFiles := v.MarkedAsRollback && v.FilesRevision != 0
+	if v.FilesRevision == v.Number || restoresFiles {
 		if v.OwnFilesSealedForJobs, err = s.shelf.SealFilesForJobs(r, v); err != nil {
 			return err
 		}

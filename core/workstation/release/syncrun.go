@@ -1,7 +1,6 @@
 package release
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -43,7 +42,10 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOpt
 	}
 
 	steps, err := run.apply(ctx)
-	if err := cmp.Or(err, problem); err != nil || !writes {
+	if err == nil {
+		err = problem
+	}
+	if err != nil || !writes {
 		return steps, err
 	}
 

@@ -32,7 +32,8 @@ func (*gateRotator) updateLocalTrust(context.Context, wire.MaterialRotation) err
 
 func (m *gateRotator) onPoll(ctx context.Context, r wire.MaterialRotation) {
 	waitsForMachines := r.Step == wire.StepRoll || r.Step == wire.StepProve
-	if m.shouldSkip == nil || m.planeRefusedSkip || r.Drill || !waitsForMachines {
+	maySkip := m.shouldSkip != nil && !m.planeRefusedSkip && !r.Drill
+	if !maySkip || !waitsForMachines {
 		return
 	}
 

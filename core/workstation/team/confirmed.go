@@ -81,8 +81,10 @@ func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
 // isReliableReport reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
 func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
-	return c.listsInForce != nil && !report.Incomplete && report.TeamReport != nil &&
-		c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(report.TeamReport.MemberListDigest))
+	if c.listsInForce == nil || report.Incomplete || report.TeamReport == nil {
+		return false
+	}
+	return c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(report.TeamReport.MemberListDigest))
 }
 
 // neverHadAccess reports whether a removed key never had access to a machine, for example because --on excluded that

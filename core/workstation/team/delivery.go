@@ -89,7 +89,8 @@ func DescribeSignerChanges(
 	var added, removed, kept, changed, resent []string
 	for _, key := range list.Signers {
 		has := func(r wire.ReportedSigner) bool {
-			return r.Fingerprint == key.Fingerprint && (r.Kind == key.Kind() || r.Kind == wire.SignerUnstated)
+			fitsKind := r.Kind == key.Kind() || r.Kind == wire.SignerUnstated
+			return r.Fingerprint == key.Fingerprint && fitsKind
 		}
 
 		before, isKnown := teamlist.FindKey(reportedKeys, key.Fingerprint)

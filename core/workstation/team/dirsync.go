@@ -1,7 +1,6 @@
 package team
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -197,7 +196,10 @@ func syncOnce(ctx context.Context, deps Deps, at depot.Location) (again bool, er
 	}
 
 	again, storeErr := m.mergeAndUpload(ctx, editor)
-	if err = cmp.Or(err, storeErr); again || err != nil {
+	if err == nil {
+		err = storeErr
+	}
+	if again || err != nil {
 		return again, err
 	}
 

@@ -45,8 +45,11 @@ type depotChoice struct {
 func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
 	state, stateErr := t.deps.Dirs.TeamStateDir(t.Accepted.View.MemberList.TeamID)
 	own, ownErr := t.deps.Dirs.SavedDepotLocation()
-	if err := cmp.Or(stateErr, ownErr); err != nil {
-		return choice, err
+	if stateErr != nil {
+		return choice, stateErr
+	}
+	if ownErr != nil {
+		return choice, ownErr
 	}
 
 	facts := depotFacts{current: depotOf(&t.Accepted.View)}

@@ -194,7 +194,8 @@ func (d *draft) copyLinkAndPins(ctx context.Context, m *teamdir.Machine, l local
 		return nil
 	}
 
-	if shared.DescribeLocalProgram() != "" && (m.Link == nil || m.Link.DescribeLocalProgram() != shared.DescribeLocalProgram()) {
+	isAlreadyShared := m.Link != nil && m.Link.DescribeLocalProgram() == shared.DescribeLocalProgram()
+	if shared.DescribeLocalProgram() != "" && !isAlreadyShared {
 		deps.Notef("fleet: the link shared with the team for %s includes this command, which must not contain secrets: %s", m.DisplayName(), shared.DescribeLocalProgram())
 	}
 
@@ -203,8 +204,11 @@ func (d *draft) copyLinkAndPins(ctx context.Context, m *teamdir.Machine, l local
 	for _, hostKeyID := range ssh.HostKeyIDs(route) {
 		own, ownErr := d.hostKeys.OwnPins(hostKeyID)
 		teams, teamsErr := d.hostKeys.TeamPins(hostKeyID)
-		if err := cmp.Or(ownErr, teamsErr); err != nil {
-			return err
+		if ownErr != nil {
+			return ownErr
+		}
+		if teamsErr != nil {
+			return teamsErr
 		}
 		m.HostKeyPins = append(m.HostKeyPins,
 			teamdir.HostKeyPin{Host: hostKeyID.Name, ViaJumpHosts: hostKeyID.JumpChain, Key: firstPinKeyLine(append(own, teams...))})
@@ -240,7 +244,8 @@ func toSharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*team
 	}
 
 	namesHome := func(text string) bool { return len(home) > 1 && strings.Contains(text, home+"/") }
-	if link.ProxyCommand != "" && (target.ProxyPassesFD || namesHome(link.ProxyCommand)) {
+	worksOnlyHere := target.ProxyPassesFD || namesHome(link.ProxyCommand)
+	if link.ProxyCommand != "" && worksOnlyHere {
 		return nil, errors.New("its ProxyCommand refers to a file in your home directory, or needs ProxyUseFdpass")
 	}
 
@@ -263,7 +268,9 @@ func toSharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*team
 // account that they log in to before sudo, or "" if the link does not use sudo.
 func formatJumpHost(hop *sshconfig.Config, personal string) string {
 	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
-	if me, err := user.Current(); hop.User == personal || (err == nil && me.Username == hop.User) {
+	me, err := user.Current()
+	isLocalAccount := err == nil && me.Username == hop.User
+	if hop.User == personal || isLocalAccount {
 		return address
 	}
 	return hop.User + "@" + address

@@ -167,7 +167,9 @@ func (t *Editor) reloadAndApplyView(ctx context.Context) (err error) {
 func (deps Deps) acceptOrReuseState(ctx context.Context) (*teamdir.AcceptedState, error) {
 	v := deps.Plane.Team()
 	lastRead := cmp.Or(deps.AcceptedCache, new(atomic.Pointer[teamdir.AcceptedState]))
-	if last := lastRead.Load(); last != nil && &last.View == v && v.Mode().InDepot() && v.DirStamp == teamdir.DirStamp(v.Dir) {
+	last := lastRead.Load()
+	isInUse := last != nil && &last.View == v
+	if isInUse && v.Mode().InDepot() && v.DirStamp == teamdir.DirStamp(v.Dir) {
 		return last, nil
 	}
 	accepted, err := Accept(ctx, deps.Dirs, v.MemberList.TeamID, v.Dir, "")
@@ -316,5 +318,8 @@ func (t *Editor) AddLists(ctx context.Context, files []teamlist.SignedFile) erro
 // been written. It returns writeErr, or else the error from reading.
 func (t *Editor) rereadAfterWrite(ctx context.Context, writeErr error) error {
 	readErr := t.reloadAndApplyView(ctx)
-	return cmp.Or(writeErr, readErr)
+	if writeErr != nil {
+		return writeErr
+	}
+	return readErr
 }

@@ -1,7 +1,6 @@
 package team
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -66,7 +65,10 @@ func LoadIncidents(stateDir, planeURL string) (incidents []*Incident, err error)
 func (r *Incident) Save(stateDir, planeURL string) error {
 	path := incidentStem(stateDir, planeURL) + "-" + r.ID + ".json"
 	text, err := json.Marshal(r)
-	if err := cmp.Or(err, durable.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := durable.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
 	if err := durable.WriteFile(path, text, 0o600); err != nil {
@@ -98,7 +100,9 @@ func forgetIncidents(stateDir, planeURL string, matches func(*Incident) bool) (e
 	all, _ := LoadIncidents(stateDir, planeURL) // a damaged record stays
 	for _, r := range all {
 		if matches(r) {
-			err = cmp.Or(err, durable.Remove(r.localPath))
+			if removeErr := durable.Remove(r.localPath); err == nil {
+				err = removeErr
+			}
 		}
 	}
 	return err

@@ -145,5 +145,8 @@ func writeFirstList(ctx context.Context, deps Deps, dir string) (teamlist.Digest
 func BelongsToOtherPlane(dirs localstate.Dirs, p *localstate.Plane, dir string) bool {
 	own, ownErr := p.Membership().Settings()
 	users, usersErr := dirs.PlanesOfTeam(dir, nil)
-	return ownErr == nil && usersErr == nil && own.Dir != dir && len(users) > 0
+	if ownErr != nil || usersErr != nil {
+		return false
+	}
+	return own.Dir != dir && len(users) > 0
 }

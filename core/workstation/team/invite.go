@@ -26,7 +26,8 @@ func Invite(ctx context.Context, deps Deps, name string, fingerprints []string) 
 	var keys []teamdir.Key
 	for _, person := range v.People {
 		for _, key := range person.Keys {
-			if person.Name == name && (len(fingerprints) == 0 || slices.Contains(fingerprints, key.Fingerprint)) {
+			isChosen := len(fingerprints) == 0 || slices.Contains(fingerprints, key.Fingerprint)
+			if person.Name == name && isChosen {
 				keys = append(keys, key)
 			}
 		}

@@ -44,7 +44,8 @@ func isNameOfHost(name, destination string) bool {
 	host, _, _ = strings.Cut(host, ":")
 	first, _, _ := strings.Cut(host, ".")
 	_, notAddress := netip.ParseAddr(host)
-	return name == host || (name == first && notAddress != nil)
+	isShortName := name == first && notAddress != nil
+	return name == host || isShortName
 }
 
 // applyProposedNames writes the proposed names into the entries. Names must be unique, so if another machine already uses a

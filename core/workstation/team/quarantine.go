@@ -147,11 +147,15 @@ func QuarantineAtPlane(ctx context.Context, p *localstate.Plane, client *planecl
 
 		if !maps.Equal(row.Labels, e.Labels) {
 			_, labelErr := client.UpdateLabels(ctx, e.ID, labelChanges(row.Labels, e.Labels))
-			err = cmp.Or(err, labelErr)
+			if err == nil {
+				err = labelErr
+			}
 		}
 		if name := "unconfirmed-" + e.ID[len(e.ID)-8:]; e.Name == "" && row.Name != name { // the plane requires a name
 			_, renameErr := client.Rename(ctx, e.ID, name)
-			err = cmp.Or(err, renameErr)
+			if err == nil {
+				err = renameErr
+			}
 		}
 	}
 	return err

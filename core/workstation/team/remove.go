@@ -94,7 +94,8 @@ func (r *Removal) AlreadyRemovedKeys(v *teamdir.View) (keys []string) {
 func (r *Removal) LastRemovedKeys(v *teamdir.View) (keys []string) {
 	var at time.Time
 	for _, f := range v.MemberList.FormerKeys {
-		if f.MemberName == r.MemberName && (r.Fingerprint == "" || f.Fingerprint == r.Fingerprint) {
+		isChosenKey := r.Fingerprint == "" || f.Fingerprint == r.Fingerprint
+		if f.MemberName == r.MemberName && isChosenKey {
 			at = f.RemovedAt
 		}
 	}

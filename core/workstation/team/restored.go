@@ -218,7 +218,8 @@ func (u *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Pers
 	}
 
 	for _, key := range member.Keys {
-		if key.AddedWithFingerprint == "" || key.Limited || hasLoginKey(person, key.Fingerprint) || !u.mayRestoreKey(key.Fingerprint) {
+		isAddedFullKey := key.AddedWithFingerprint != "" && !key.Limited
+		if !isAddedFullKey || hasLoginKey(person, key.Fingerprint) || !u.mayRestoreKey(key.Fingerprint) {
 			continue
 		}
 		signer, err := teamlist.ParseSignerLine(key.SignerLine)
@@ -248,7 +249,8 @@ func (u *planeRepair) repairMachines(ctx context.Context) error {
 	for _, entry := range u.teamMachines {
 		row, known := rows[entry.ID]
 		joinedAfterBackup := row.Admission != nil && entry.AudienceKey != ""
-		if !entry.Deleted && (!known || joinedAfterBackup) {
+		isForgotten := !known || joinedAfterBackup
+		if !entry.Deleted && isForgotten {
 			u.leftForReview.ForgottenMachines = append(u.leftForReview.ForgottenMachines, entry)
 		}
 
@@ -332,7 +334,9 @@ func (u *planeRepair) findUnlistedAccess(ctx context.Context) error {
 	r, err := u.readAccessRecords(ctx)
 	u.leftForReview.UnlistedAccess = unlistedPlaneAccess(u.Plane.Team(), r, time.Now())
 	for _, member := range u.Plane.Team().People {
-		if p := planeUserOf(member, r.Persons.Persons); p != nil && p.Role == wire.RoleOwner && !p.Locked && !member.Admin {
+		p := planeUserOf(member, r.Persons.Persons)
+		isActiveOwner := p != nil && p.Role == wire.RoleOwner && !p.Locked
+		if isActiveOwner && !member.Admin {
 			u.leftForReview.NonAdminOwners = append(u.leftForReview.NonAdminOwners, p.Name)
 		}
 	}

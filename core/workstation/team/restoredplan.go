@@ -47,7 +47,8 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 		}
 		isOfRemovedJob := slices.ContainsFunc(v.MemberList.FormerKeys, isItsJob)
 		losesKey := len(e.keys) > 0
-		if token.Owner == person.Name && (losesKey || isOfRemovedJob) {
+		isTainted := losesKey || isOfRemovedJob
+		if token.Owner == person.Name && isTainted {
 			e.tokens = append(e.tokens, token.Name)
 		}
 	}

@@ -21,7 +21,8 @@ func NewlyRestrictedKeys(v *teamdir.View, member string, next *teamlist.Roster) 
 		before, _ := teamlist.ParseSignerLine(key.SignerLine) // teamdir has checked the line
 		after, isListed := teamlist.FindKey(listed, key.Fingerprint)
 		lapses := !isListed && slices.Contains(keys, key.AddedWithFingerprint)
-		if !before.HasAllowlist() && (after.HasAllowlist() || lapses) {
+		endsUpRestricted := after.HasAllowlist() || lapses
+		if !before.HasAllowlist() && endsUpRestricted {
 			keys = append(keys, key.Fingerprint)
 		}
 	}

@@ -99,7 +99,8 @@ func (t *Trail) isThiefs(e wire.AuditEntry, subject string) bool {
 
 	redeemsInvitation := e.Actor == e.Subject && e.Detail["invited_by"] != ""
 	hasRecentLogin := !t.lastLogin[e.Actor].IsZero() && e.At.Sub(t.lastLogin[e.Actor]) <= unsignedChangeWindow // older planes name no key
-	return (redeemsInvitation && t.invited[subject]) || hasRecentLogin
+	wasInvitedByThief := redeemsInvitation && t.invited[subject]
+	return wasInvitedByThief || hasRecentLogin
 }
 
 // Undo is what the plane still grants because of a trail.

@@ -147,7 +147,10 @@ func errOwnKeyStolen(member string) error {
 // isDangerousJobKey reports whether a limited key can put a thief's code on machines.
 func isDangerousJobKey(key teamlist.Key) bool {
 	l := key.Limits
-	return l != nil && !l.ViewOnly && (l.AllowFiles || len(l.PublishableReleases) > 0 || !key.HasAllowlist())
+	if l == nil || l.ViewOnly {
+		return false
+	}
+	return l.AllowFiles || len(l.PublishableReleases) > 0 || !key.HasAllowlist()
 }
 
 // addAgainCommand returns the command that gives a new key the same limits.

@@ -114,7 +114,8 @@ func (r *AcceptanceLog) filesInForceAt(a *AcceptedState, t time.Time) (map[strin
 
 	files := map[string]teamlist.SignedFile{}
 	for digest, known := range r.Files {
-		if known.AcceptedAt.After(t) || (!known.InEffectUntil.IsZero() && !known.InEffectUntil.After(t)) {
+		hadEnded := !known.InEffectUntil.IsZero() && !known.InEffectUntil.After(t)
+		if known.AcceptedAt.After(t) || hadEnded {
 			continue
 		}
 

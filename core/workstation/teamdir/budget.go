@@ -133,7 +133,10 @@ func (r *dirReader) readChainLists(was *View) namedFiles {
 	}
 	isFull := fullKeyPredicate(roster)
 	isMember := func(fingerprint string) bool {
-		return isFull(fingerprint) || (was.ListDigest == "" && fingerprint == was.TrustAnchor)
+		if isFull(fingerprint) {
+			return true
+		}
+		return was.ListDigest == "" && fingerprint == was.TrustAnchor
 	}
 	return r.readSignedFiles(ListsDir, isChainListName, newMemoryBudget(listsBudget, roster, isMember))
 }

@@ -354,8 +354,8 @@ func peopleOf(inForce, inCheckout *teamlist.Membership) (people []Person) {
 			func(a, b teamlist.AcceptedAddition) int { return a.SignedAt.Compare(b.SignedAt) })
 		for _, a := range added {
 			signer, _ := teamlist.FindKey(inCheckout.Keys, a.SignerFingerprint)
-			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull &&
-				!slices.Contains(person.ReaderAgeKeys, a.AddedKey) {
+			isByOwnFullKey := signer.Comment == m.Name && signer.Kind() == wire.SignerFull
+			if a.Kind == teamlist.KindComputer && isByOwnFullKey && !slices.Contains(person.ReaderAgeKeys, a.AddedKey) {
 				person.ReaderAgeKeys = append(person.ReaderAgeKeys, a.AddedKey)
 			}
 		}

@@ -140,7 +140,11 @@ func (m *Mirror) IsInSync(ctx context.Context, v *View) (bool, error) {
 		return false, nil
 	}
 	packs, err := m.readDepotPage(ctx, l.DepotCursor)
-	return err == nil && len(packs) == 0 && !m.lastResponse.CursorRestarted && m.DepotListDigest() == v.Chain.CurrentListPin, err
+	if err != nil {
+		return false, err
+	}
+	hasNews := len(packs) > 0 || m.lastResponse.CursorRestarted
+	return !hasNews && m.DepotListDigest() == v.Chain.CurrentListPin, nil
 }
 
 // IsBehind reports whether Fetch would download anything. It is as cheap as IsInSync.
@@ -308,7 +312,8 @@ func (m *Mirror) TeamKeysFromInvitation(a *AcceptedState) []*depot.AgeKey {
 func (l *syncLedger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string]teamlist.SignedFile) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {
-			if nameMatchesContent(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(normalizeText(f), f) {
+			isWanted := slices.Contains(subs, filepath.Dir(name)) && into[name] == nil
+			if isWanted && nameMatchesContent(name, f) && slices.Equal(normalizeText(f), f) {
 				into[name] = f
 			}
 		}

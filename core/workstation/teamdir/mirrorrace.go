@@ -60,7 +60,8 @@ func (m *Mirror) AdoptRemovedKeyChanges(w Writer) (adopted []string, _ error) {
 		_, isDistrusted := a.Chain.latestChangeByPart[partID{signer, partDistrusted}]
 		sub := filepath.Dir(name)
 		isMachineOrImage := sub == MachinesDir || sub == ImagesDir
-		if !isMachineOrImage || !wasFull(signer) || !a.View.MemberList.IsFormerKey(signer) || isDistrusted {
+		isByRemovedMember := wasFull(signer) && a.View.MemberList.IsFormerKey(signer)
+		if !isMachineOrImage || !isByRemovedMember || isDistrusted {
 			continue
 		}
 

@@ -47,7 +47,10 @@ func (m *Mirror) uploadableLists(a *AcceptedState, l *syncLedger, waiting map[st
 	}
 
 	for _, list := range slices.Backward(a.Chain.listsInForce.Lists()) {
-		if list.DirectoryCarrier == teamlist.CarrierDepot && (isOwn(chainListFileName(list)) || list.Digest == m.DepotListDigest()) {
+		if list.DirectoryCarrier != teamlist.CarrierDepot {
+			continue
+		}
+		if isOwn(chainListFileName(list)) || list.Digest == m.DepotListDigest() {
 			own, _ := a.Chain.listChain.MembershipAt(list, additions)
 			return own, nil
 		}

@@ -24,7 +24,8 @@ func nameMatchesContent(name string, f teamlist.SignedFile) bool {
 	sub, base, _ := strings.Cut(name, "/")
 	prefix, fits := strings.CutSuffix(base, nameWithDigest("", f))
 	validSize := len(f) > 0 && len(f) <= fileLimits[sub]
-	return fits && validSize && wire.CheckName(prefix) == nil && prefix[0] != '.'
+	validPrefix := wire.CheckName(prefix) == nil && prefix[0] != '.'
+	return fits && validSize && validPrefix
 }
 
 // Add queues a file for upload. It is meant to be assigned to Writer.BeforeWrite.

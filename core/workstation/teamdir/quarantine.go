@@ -75,7 +75,10 @@ func (m *Machine) hasEncryptionKey() bool { return m.AudienceKey != "" || m.Join
 
 // isVouchedFor reports whether what other members signed identifies the machine, and lets the removal reach it. A name alone does not.
 func (m *Machine) isVouchedFor() bool {
-	return m.Link != nil || (m.Name != "" && m.hasEncryptionKey())
+	if m.Link != nil {
+		return true
+	}
+	return m.Name != "" && m.hasEncryptionKey()
 }
 
 // quarantinedEntry returns an entry with only the machine's keys. Those in "left", which another member signed, come first.

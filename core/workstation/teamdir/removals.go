@@ -53,7 +53,8 @@ func (r *dirReader) lapsedChanges(signed, counted []acceptedChange) (lapsed []ac
 	}
 
 	for _, c := range signed {
-		if c.wasAccepted && !counts[c.Digest] && !slices.Contains(distrusted, c.Signer) && r.parseChange(&c) {
+		hasLapsed := c.wasAccepted && !counts[c.Digest]
+		if hasLapsed && !slices.Contains(distrusted, c.Signer) && r.parseChange(&c) {
 			c.signerUnauthorized = true
 			lapsed = append(lapsed, c)
 		}

@@ -130,7 +130,9 @@ func (w Writer) checkRosterKeepsSigner(roster *teamlist.Roster) error {
 func revokesFullKey(was *teamlist.Membership, next *teamlist.Roster) bool {
 	keys := next.Keys()
 	for _, key := range was.CurrentList.Keys() {
-		if now, stays := teamlist.FindKey(keys, key.Fingerprint); key.Kind() == wire.SignerFull && (!stays || now.Kind() != wire.SignerFull) {
+		now, stays := teamlist.FindKey(keys, key.Fingerprint)
+		staysFull := stays && now.Kind() == wire.SignerFull
+		if key.Kind() == wire.SignerFull && !staysFull {
 			return true
 		}
 	}

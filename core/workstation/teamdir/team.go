@@ -20,7 +20,10 @@ type Header struct {
 
 // Before reports whether h is an older version than "other".
 func (h Header) Before(other Header) bool {
-	return h.ListNumber < other.ListNumber || (h.ListNumber == other.ListNumber && h.SequenceNumber < other.SequenceNumber)
+	if h.ListNumber != other.ListNumber {
+		return h.ListNumber < other.ListNumber
+	}
+	return h.SequenceNumber < other.SequenceNumber
 }
 
 // Values of Header.Kind.

@@ -84,7 +84,8 @@ func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int
 
 	for _, m := range machines {
 		known, exists := was.Machines[m.ID]
-		if parts := diffMachine(known.Value, m); len(parts.ChangedParts) > 0 && (exists || !m.Deleted) {
+		wasNeverShared := m.Deleted && !exists
+		if parts := diffMachine(known.Value, m); len(parts.ChangedParts) > 0 && !wasNeverShared {
 			c.Machines = append(c.Machines, parts)
 			entries++
 		}

@@ -83,7 +83,8 @@ const notBeforeTolerance = 5 * time.Minute
 // period that has already begun.
 func (o *TimingFlags) checkNotInPast(start, now time.Time) error {
 	_, relative, err := parseTime(o.Expires, now)
-	if now.Sub(start) <= notBeforeTolerance || (err == nil && !relative) {
+	hasAbsoluteExpiry := err == nil && !relative
+	if now.Sub(start) <= notBeforeTolerance || hasAbsoluteExpiry {
 		return nil
 	}
 	return fault.Usagef("--not-before: %s is in the past; it is now %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).

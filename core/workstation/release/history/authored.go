@@ -107,7 +107,9 @@ func (r *Release) VersionsDependingOnKeys(keys []string) (list []KeyDependency) 
 			}
 		}
 
-		if (isNeeded && work.ContributionText != "") || len(work.MachinesLosingCheck)+len(work.MachinesKeepingCheck)+len(work.WaitingOrders) > 0 {
+		hasNeededContribution := isNeeded && work.ContributionText != ""
+		affectsMachines := len(work.MachinesLosingCheck)+len(work.MachinesKeepingCheck)+len(work.WaitingOrders) > 0
+		if hasNeededContribution || affectsMachines {
 			list = append(list, work)
 		}
 	}

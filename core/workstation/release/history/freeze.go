@@ -45,7 +45,10 @@ func (r *Release) IsInitialSetup(m *Machine) bool {
 // IsFrozen reports whether the fleet.freeze label keeps the machine from changing its version of this release. The
 // label does not apply during initial setup, unless the machine replaces one that was frozen.
 func (r *Release) IsFrozen(m *Machine) bool {
-	return releasestate.IsFrozen(m.Labels, r.Name) && (m.replacesFrozenMachine() || !r.IsInitialSetup(m))
+	if !releasestate.IsFrozen(m.Labels, r.Name) {
+		return false
+	}
+	return m.replacesFrozenMachine() || !r.IsInitialSetup(m)
 }
 
 func (m *Machine) replacesFrozenMachine() bool {

@@ -24,7 +24,8 @@ func (r *Release) RevisionsInUse() []*Revision {
 
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool {
 		ownsSet := sets[v.Number] && IsGood(v) && r.Rights.HadFullAccess(v.EntriesSignedBy)
-		runsCheck := installed[v.Mark().Number] && v.Mark().Number >= floor && IsGood(v) && v.HasHealthCheck()
+		isInstalled := installed[v.Mark().Number] && v.Mark().Number >= floor
+		runsCheck := isInstalled && IsGood(v) && v.HasHealthCheck()
 		return !slices.Contains(withFiles, v) && !v.OnlyNewEntries && !ownsSet && !runsCheck
 	})
 }
@@ -35,7 +36,10 @@ func (r *Release) HeldOrUndecided() []*Revision {
 		if r.CheckNotHeld(v) != nil {
 			return v.UnreadableErr != nil && !slices.Contains(r.VersionsInForce(), v)
 		}
-		return v.State != Undecided || (!v.CanBeDeclaredGood() && !slices.Contains(r.VersionsInForce(), v))
+		if v.State != Undecided {
+			return true
+		}
+		return !v.CanBeDeclaredGood() && !slices.Contains(r.VersionsInForce(), v)
 	})
 }
 
@@ -77,7 +81,8 @@ func (r *Release) DocumentForNewAuthor(v *Revision) VersionDoc {
 	doc.AuthorFingerprint = ""
 	doc.ReachLimitingAuthorKey = v.OriginalAuthorKey()
 	bringsFiles := v.FilesRevision != 0 || v.EntriesRevision != 0
-	doc.FilesGuarded = v.FilesGuarded || (bringsFiles && !r.Rights.HadFullAccess(v.AuthorKey()))
+	isByLimitedKey := bringsFiles && !r.Rights.HadFullAccess(v.AuthorKey())
+	doc.FilesGuarded = v.FilesGuarded || isByLimitedKey
 	return doc
 }
 

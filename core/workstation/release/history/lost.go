@@ -81,7 +81,10 @@ func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport)
 	}
 
 	for _, mention := range mentions {
-		if mention.Mark.Name == r.Name && (mention.Mark.Number > chainedFrom || r.hasUnknownSigner(mention.Mark.Number)) {
+		if mention.Mark.Name != r.Name {
+			continue
+		}
+		if mention.Mark.Number > chainedFrom || r.hasUnknownSigner(mention.Mark.Number) {
 			note(mention.Mark.Number, mention.Source)
 		}
 	}
@@ -157,7 +160,8 @@ func (r *Release) BlockingGaps() []Gap {
 // accepts every number in that range.
 func (v *Revision) acceptsLoss(number int64) bool {
 	isAtEnd := func(lost int64) bool { return v.PreviousNumber < lost && lost < v.Number }
-	return slices.Contains(v.AcceptedLostNumbers, number) || (v.UsesRings && isAtEnd(number) && slices.ContainsFunc(v.AcceptedLostNumbers, isAtEnd))
+	isInAcceptedRange := v.UsesRings && isAtEnd(number) && slices.ContainsFunc(v.AcceptedLostNumbers, isAtEnd)
+	return slices.Contains(v.AcceptedLostNumbers, number) || isInAcceptedRange
 }
 
 // HasNoBlockingGap reports whether the release has no open gap.
@@ -177,7 +181,10 @@ func (r *Release) CheckNoBlockingGap() error {
 // CheckNoLaterGap returns an error if a revision later than v is missing, because it may have superseded v. If v is nil,
 // any gap at or above the OldestAssignableNumber is an error.
 func (r *Release) CheckNoLaterGap(v *Revision) error {
-	if len(r.Gaps) == 0 || r.Gaps[0].RevisionNumber < r.OldestAssignableNumber() || (v != nil && v.Number > r.Gaps[0].RevisionNumber) {
+	if len(r.Gaps) == 0 || r.Gaps[0].RevisionNumber < r.OldestAssignableNumber() {
+		return nil
+	}
+	if v != nil && v.Number > r.Gaps[0].RevisionNumber {
 		return nil
 	}
 	return r.GapError(r.Gaps[0])

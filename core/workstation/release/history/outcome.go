@@ -22,7 +22,7 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 		return fmt.Sprintf("%s removed %s in the meantime", r.Rights.PersonOf(r.LatestVersionChange().Signer), r.Name)
 	case slices.Contains(good, v):
 		return fmt.Sprintf("%s is good; every machine that it selects will get it, including machines that come online or join later", mark)
-	case v == nil, v != r.LatestVersionChange() && (v.State == Good || bytes.Equal(v.ScopeDigest, r.LatestVersionChange().ScopeDigest)):
+	case v == nil, r.isSuperseded(v):
 		return fmt.Sprintf("%s of %s is newer than %s and supersedes it", r.LatestMark(), r.Rights.PersonOf(r.LatestVersionChange().Signer), mark.Version)
 	case v.State == Good:
 		return fmt.Sprintf("%s is good, but its machines have newer versions", mark)
@@ -55,13 +55,23 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, DescribeState(v.State), fallback)
 }
 
+// isSuperseded reports whether the latest version change takes v's place, because v has finished or has the same scope.
+func (r *Release) isSuperseded(v *Revision) bool {
+	latest := r.LatestVersionChange()
+	if v == latest {
+		return false
+	}
+	return v.State == Good || bytes.Equal(v.ScopeDigest, latest.ScopeDigest)
+}
+
 // fallbackVersions returns the versions that machines get instead of "ended", which failed or was cancelled. A job cannot
 // read which machines a version selects. For a job, it therefore returns every version that could apply: those from
 // VersionsInForce, newest first, up to and including the first one that has the same ring as "ended".
 func (r *Release) fallbackVersions(ended *Revision) (list []*Revision) {
 	all := r.AssignableVersions()
 	for _, v := range r.VersionsInForce() {
-		if ended.OpenedBody == nil || slices.ContainsFunc(r.TeamMachines, func(m *Machine) bool { return ended.Selects(m) && all.Assign(m).Target == v }) {
+		fallsBackToIt := func(m *Machine) bool { return ended.Selects(m) && all.Assign(m).Target == v }
+		if ended.OpenedBody == nil || slices.ContainsFunc(r.TeamMachines, fallsBackToIt) {
 			list = append(list, v)
 		}
 		if r.ringKey(v) == r.ringKey(ended) {

@@ -57,7 +57,8 @@ func (r *Release) RevisionsNeedingVerdict() []*Revision {
 	inUse := r.RevisionsInUse()
 	return slices.DeleteFunc(r.VersionsAndPromotions(), func(v *Revision) bool {
 		isOld := len(r.Revisions) > KeptRevisions && v.Number <= r.Revisions[KeptRevisions].Number
-		return (IsGood(v) || isOld) && v.hasJobVerdictWithResults() && !slices.Contains(inUse, v)
+		isSettled := IsGood(v) || isOld
+		return isSettled && v.hasJobVerdictWithResults() && !slices.Contains(inUse, v)
 	})
 }
 

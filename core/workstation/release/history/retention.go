@@ -98,7 +98,8 @@ func (r *Release) RevisionsKeepingFiles(good int) []*Revision {
 	names, rings := map[string]bool{}, map[string]bool{}
 	for _, v := range versions {
 		// This workstation may lack the keys to verify the results. A colleague who has them may find the version good.
-		mayBeGood := v.State == Undecided || (v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.SuccessesNeeded())
+		hasEnoughSuccesses := v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.SuccessesNeeded()
+		mayBeGood := v.State == Undecided || hasEnoughSuccesses
 		mayBeTried := v.OpenedBody == nil && !rings[string(v.ScopeDigest)]
 		isNewGoodName := IsGood(v) && !names[v.Version]
 		fitsQuota := len(names) < good && (mayBeGood || isNewGoodName)
@@ -162,7 +163,8 @@ func (r *Release) EntrySetsToKeep(withFiles []*Revision) map[int64]bool {
 	}
 
 	for _, v := range r.Revisions {
-		if v.EntriesRevision > oldest || (v.OnlyNewEntries && v.EntriesRevision > oldestOfRing) {
+		extendsRingSet := v.OnlyNewEntries && v.EntriesRevision > oldestOfRing
+		if v.EntriesRevision > oldest || extendsRingSet {
 			sets[v.EntriesRevision] = true
 		}
 	}
@@ -180,7 +182,8 @@ func (r *Release) RevisionsKeepingDocuments(withFiles []*Revision) (revisions []
 		namesSet := sets[v.Number] || (!v.UsesRings && sets[v.EntriesRevision])
 		isReferenced := namesSet || takesBack || numbers[v.Number]
 		recordsLoss := len(v.AcceptedLostNumbers) > 0
-		if i < KeptRevisions || slices.Contains(withFiles, v) || isReferenced || recordsLoss {
+		isKeptItself := i < KeptRevisions || slices.Contains(withFiles, v)
+		if isKeptItself || isReferenced || recordsLoss {
 			revisions = append(revisions, v)
 			numbers[v.PromotesNumber] = true
 		}
@@ -243,7 +246,8 @@ func objectUsedByFunc(versions []*Revision) func(Object) bool {
 func (r *Release) CheckFilesStored(v *Revision) error {
 	lacksFiles := v.FilesRevision != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.FilesRevision), Object.isPatch)) < len(v.OpenedBody.Files.ObjectMACs)
 	begun := r.Revision(v.EntriesRevision)
-	if lacksFiles || (begun != nil && len(r.ObjectsOf(KindEntries, v.EntriesRevision)) < begun.EntryPartsCount) {
+	lacksEntries := begun != nil && len(r.ObjectsOf(KindEntries, v.EntriesRevision)) < begun.EntryPartsCount
+	if lacksFiles || lacksEntries {
 		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files for %s", v.Mark()).
 			WithSteps(remedy.Fix("publish them again with fleet run --release"))
 	}
@@ -283,7 +287,7 @@ type PrunePlan struct {
 // release has a gap, or if the revision that retired them (see OldestAssignableNumber) is not certain to be valid.
 func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed bool) {
 	floor := r.Revision(r.OldestAssignableNumber())
-	isDoubtful := floor != nil && (!IsGood(floor) || (floor.KeepsOnlySelected && r.Rights.WasDemoted(floor.Signer)))
+	isDoubtful := floor != nil && r.isDoubtfulFloor(floor)
 	if isDoubtful || !r.HasNoBlockingGap() {
 		return p, false
 	}
@@ -299,6 +303,14 @@ func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed boo
 	}
 
 	return p, true
+}
+
+// isDoubtfulFloor reports whether the revision that retired the earlier versions may yet turn out to be invalid.
+func (r *Release) isDoubtfulFloor(floor *Revision) bool {
+	if !IsGood(floor) {
+		return true
+	}
+	return floor.KeepsOnlySelected && r.Rights.WasDemoted(floor.Signer)
 }
 
 // GoodVersionsToKeep returns how many good versions keep their files. The depot's usage can be nil.

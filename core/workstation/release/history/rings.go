@@ -34,7 +34,8 @@ func (r *Release) VersionsAndPromotions() (list []*Revision) {
 //   - a version published with --only
 //   - a version without rings, unless its author is limited by --on or an earlier revision uses rings
 func (r *Release) retiresEarlierVersions(v *Revision) bool {
-	wasGood := IsGood(v) || (v.State == Undecided && v.CanariesSucceeded)
+	passedCanaries := v.State == Undecided && v.CanariesSucceeded
+	wasGood := IsGood(v) || passedCanaries
 	switch {
 	case !wasGood:
 		return false

@@ -174,7 +174,11 @@ func (s Selection) Matcher() (func(*Machine) bool, error) {
 			if m.hasSelfChosenName() {
 				name = ""
 			}
-			return labels.Match(m.Labels) && (len(part.Names) == 0 || names.Has(name, m.ID)) && !except.Has(m.Name, m.ID)
+			if !labels.Match(m.Labels) {
+				return false
+			}
+			isNamed := len(part.Names) == 0 || names.Has(name, m.ID)
+			return isNamed && !except.Has(m.Name, m.ID)
 		})
 	}
 

@@ -24,7 +24,8 @@ func (r *Release) EntrySourceRevisions(v *Revision, m *Machine) []*Revision {
 			break
 		}
 		// A frozen machine's replacement, or a device with a new ID, installs an old version but needs the current secret.
-		isCurrent := inherits && other.EntriesRevision > v.EntriesRevision && IsGood(other) && other.Selects(m)
+		hasNewerSet := other.EntriesRevision > v.EntriesRevision && IsGood(other)
+		isCurrent := inherits && hasNewerSet && other.Selects(m)
 		if isCurrent || other.suppliesEntries(v, has) {
 			sources = append(sources, other)
 		}
@@ -99,21 +100,29 @@ func (r *Release) ObsoletesEntrySet(v *Revision, set int64, m *Machine) bool {
 		return true
 	}
 	selects := m != nil && v.OpenedBody != nil && v.Selects(m)
-	return selects && (!hasRing || r.OriginalEntrySet(m.InstalledVersion(r.Name).EachEntryNumber) >= v.EntriesRevision)
+	if !selects {
+		return false
+	}
+	return !hasRing || r.OriginalEntrySet(m.InstalledVersion(r.Name).EachEntryNumber) >= v.EntriesRevision
 }
 
 func (r *Release) coversRingOf(v, earlier *Revision) bool {
 	if r.ringKey(v) == r.ringKey(earlier) {
 		return true
 	}
-	return v.OpenedBody != nil && earlier.OpenedBody != nil && r.authorReachesAllMachines(v) && earlier.Selection().IsCoveredBy(v.Selection().Alternatives())
+	if v.OpenedBody == nil || earlier.OpenedBody == nil {
+		return false
+	}
+	return r.authorReachesAllMachines(v) && earlier.Selection().IsCoveredBy(v.Selection().Alternatives())
 }
 
 // OldestAllowedNamedSet returns the number of the oldest set from which the machine may still get a file that is named after
 // it, as opposed to one of its labels. Once a machine has installed a per-machine file from a good version, its older
 // files are obsolete and may be leaked secrets. It must not get them again, even if it leaves that version's ring.
 func (r *Release) OldestAllowedNamedSet(m *Machine) (number int64) {
-	if held := r.Revision(m.InstalledVersion(r.Name).EachEntryNumber); held != nil && !held.OnlyNewEntries && IsGood(held) && r.CheckEntrySigners(held) == nil {
+	held := r.Revision(m.InstalledVersion(r.Name).EachEntryNumber)
+	isFromGoodVersion := held != nil && !held.OnlyNewEntries && IsGood(held)
+	if isFromGoodVersion && r.CheckEntrySigners(held) == nil {
 		number = held.Number
 	}
 	for _, v := range r.Revisions {
@@ -125,5 +134,8 @@ func (r *Release) OldestAllowedNamedSet(m *Machine) (number int64) {
 // TrustsEntriesFrom reports whether to trust the per-machine files and copies that a key added to a set. The key must be a
 // full member, or the job that created the set and may still add files.
 func (r *Release) TrustsEntriesFrom(set EntrySetID, signer string) bool {
-	return r.TrustOf(signer) == TrustFull || (signer == set.EntriesSignedBy && r.Rights.MayAddEntries(signer, r.Name))
+	if r.TrustOf(signer) == TrustFull {
+		return true
+	}
+	return signer == set.EntriesSignedBy && r.Rights.MayAddEntries(signer, r.Name)
 }

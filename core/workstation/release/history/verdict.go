@@ -150,7 +150,8 @@ func (v *Revision) IsAborted() bool {
 func (r *Release) EachNeedingBatchLookup(yield func(*Revision) bool) {
 	goodInRing := map[string]int{}
 	for _, v := range r.Revisions {
-		isOld := v.UsesRings && goodInRing[r.ringKey(v)] >= 2 && v.State != Undecided && v.State != Unproven
+		isDecided := v.State != Undecided && v.State != Unproven
+		isOld := v.UsesRings && goodInRing[r.ringKey(v)] >= 2 && isDecided
 		if v.NeedsProvingBatch() && !isOld && !yield(v) {
 			return
 		}

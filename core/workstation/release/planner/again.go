@@ -59,7 +59,8 @@ func ChooseReinstalls(r *history.Release, typed history.Selection, newEntries bo
 		if state.frozen && state.InstalledVersion.Version == "" && r.FrozenVersion(m) == nil {
 			return nil, errFrozenWithoutVersion(r, m)
 		}
-		if state.frozen && state.InstalledVersion.Version != "" && !state.RunsLostVersion && state.installedTargetOrTrial() == nil {
+		isFrozenAtVersion := state.frozen && state.InstalledVersion.Version != ""
+		if isFrozenAtVersion && !state.RunsLostVersion && state.installedTargetOrTrial() == nil {
 			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use",
 				m.DisplayName(), phrase.Sanitize(state.InstalledVersion.String())).
 				WithSteps(remedy.Fix("publish that version again and specify the machine by name"))

@@ -49,7 +49,10 @@ func isClashIrrelevant(all history.AssignableVersions, v *history.Revision, m *h
 		case other.NameClashOn(m) != nil: // only the latest is reported
 			return other.Number > v.Number
 		}
-		return other.Selects(m) || (other.Number > v.Number && resolvesClash(other, v, m))
+		if other.Selects(m) {
+			return true
+		}
+		return other.Number > v.Number && resolvesClash(other, v, m)
 	})
 }
 
@@ -110,7 +113,8 @@ func resolutionSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 // disambiguatingSelection returns the selection of a promotion which says that a clash's name means this machine.
 func disambiguatingSelection(r *history.Release, c *history.NameClash, meant string) *history.Selection {
 	isGone := func(word string) bool {
-		return !nameset.HasWildcard(word) && !slices.ContainsFunc(r.TeamMachines, func(m *history.Machine) bool { return m.Name == word || m.ID == word })
+		hasName := func(m *history.Machine) bool { return m.Name == word || m.ID == word }
+		return !nameset.HasWildcard(word) && !slices.ContainsFunc(r.TeamMachines, hasName)
 	}
 	if !c.IsInExceptList() {
 		return &history.Selection{Names: []string{meant}}
@@ -120,7 +124,8 @@ func disambiguatingSelection(r *history.Release, c *history.NameClash, meant str
 	typed := c.SelectionByDevice
 	typed.Except = nil
 	for _, word := range slices.Concat(c.SelectionByDevice.Except, c.SelectionByName.Except) {
-		isOther := word != meant && (word == c.Name || word == c.FormerHolderName)
+		isContested := word == c.Name || word == c.FormerHolderName
+		isOther := word != meant && isContested
 		if !isOther && !isGone(word) && !slices.Contains(typed.Except, word) {
 			typed.Except = append(typed.Except, word)
 		}

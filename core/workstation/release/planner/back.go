@@ -112,7 +112,8 @@ func defaultRollbackSelection(r *history.Release, v *history.Revision) history.S
 	all := r.AssignableVersions()
 	parts := v.Selection().Alternatives()
 	for _, other := range all {
-		if history.IsGood(v) && history.IsGood(other) && other.Mark() == v.Mark() && other.OpenedBody != nil {
+		isGoodTwin := history.IsGood(other) && other.Mark() == v.Mark()
+		if history.IsGood(v) && isGoodTwin && other.OpenedBody != nil {
 			parts = append(parts, other.Selection().Alternatives()...)
 		}
 	}

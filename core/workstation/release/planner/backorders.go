@@ -138,7 +138,10 @@ func PlanRollbackResend(r *history.Release, typed *history.Selection, to string)
 	d := newCatchUpDelivery(v, history.Filter(machines, func(m *history.Machine) bool {
 		o := m.LatestOrderFor(v)
 		waits := o != nil && o.State == wire.OrderWaiting
-		return all.Assign(m).LatestSelecting == v && (waits || m.LacksVersionAndOrder(v))
+		if all.Assign(m).LatestSelecting != v {
+			return false
+		}
+		return waits || m.LacksVersionAndOrder(v)
 	}), r.Rights.Now)
 
 	if typed != nil {

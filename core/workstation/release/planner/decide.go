@@ -173,7 +173,8 @@ func (p *Planner) hotfixNeedingNewOrder(m MachineState) *history.Revision {
 	if !isHotfix(*o, v, m.Machine) || !overridesFreeze(v, m.Machine) {
 		return nil
 	}
-	if history.IsGood(v) || (v.State == history.Unproven && v.Batch != nil) {
+	isRollingOut := v.State == history.Unproven && v.Batch != nil
+	if history.IsGood(v) || isRollingOut {
 		return v
 	}
 

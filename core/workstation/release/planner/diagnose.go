@@ -44,7 +44,8 @@ func AddSyncObstacles(r *history.Release, sets EntrySets, sum *Summary) {
 			shown.Why = "still has the per-machine file " + move.FormerNameOrLabel
 		}
 
-		needsFrozenVersion := r.InheritedFrozenVersion(m.Machine) != "" || (m.frozen && r.ApplicableFormerVersion(m.Machine).Number != 0)
+		hasFrozenFormerVersion := m.frozen && r.ApplicableFormerVersion(m.Machine).Number != 0
+		needsFrozenVersion := r.InheritedFrozenVersion(m.Machine) != "" || hasFrozenFormerVersion
 		switch {
 		case m.HasUnknownVersions():
 		case p.wouldDowngrade(m):
@@ -75,8 +76,11 @@ const CodeUnjoined = "not_joined"
 
 // syncObstacle returns why a sync cannot give a machine its good version, or nil.
 func syncObstacle(r *history.Release, sets EntrySets, m MachineState) error {
-	if err := r.CheckFilesStored(m.Target); err != nil || (m.Target.EntriesRevision == 0 && !m.Target.OpenedBody.HasSecretEnv()) {
+	if err := r.CheckFilesStored(m.Target); err != nil {
 		return err
+	}
+	if m.Target.EntriesRevision == 0 && !m.Target.OpenedBody.HasSecretEnv() {
+		return nil
 	}
 	if _, unconfirmed := m.Labels[naming.UnconfirmedLabel]; unconfirmed {
 		return fault.New(fault.Refused, orderspec.CodeWithheld, "%s has not been confirmed", m.DisplayName())
@@ -115,7 +119,9 @@ type UnsentRevision struct {
 func findUnsentRevisions(r *history.Release, machines []MachineState) (list []UnsentRevision) {
 	lacking := map[*history.Revision][]*history.Machine{}
 	for _, m := range machines {
-		if v := m.LatestSelecting; isBatchUnsent(v) && v.OpenedBody != nil && m.Target != nil && m.LacksVersionAndOrder(v) {
+		v := m.LatestSelecting
+		canBeSent := isBatchUnsent(v) && v.OpenedBody != nil
+		if canBeSent && m.Target != nil && m.LacksVersionAndOrder(v) {
 			lacking[v] = append(lacking[v], m.Machine)
 		}
 	}

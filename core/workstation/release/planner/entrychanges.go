@@ -26,7 +26,10 @@ type EntryChanges struct {
 // file to c.RevertedNames if an earlier --each had the same content, which may be a leaked secret. A machine's first file is
 // not a change, and earlier files that cannot be read are ignored.
 func (c *EntryChanges) AddIfChanged(r *history.Release, sets EntrySets, present, next NamedEntry) {
-	if present.Name == "" || next.Name == "" || orderspec.HaveSameFiles(present.Archive, next.Archive) || slices.Contains(c.ChangedNames, next.Name) {
+	if present.Name == "" || next.Name == "" {
+		return
+	}
+	if orderspec.HaveSameFiles(present.Archive, next.Archive) || slices.Contains(c.ChangedNames, next.Name) {
 		return
 	}
 

@@ -57,13 +57,13 @@ func (s entrySearch) actionFor(source *history.Revision) setAction {
 	isUnusableFallback := isFallback && (isHeld || isPruned)
 
 	isOver := isRetired || isUnusableFallback
+	replacedSecret := source.OnlyNewEntries && source.CopiedFromSet == 0 && source.OpenedBody != nil
 	switch {
 	case m != nil && source.OnlyNewEntries && !source.Selects(m):
 		return skipSet
 	case m != nil && !r.Rights.HadAccessToMachine(source.EntriesSignedBy, m.AudienceKey): // a key with --on must not bring files to other machines
 		return skipOutOfReach
-	case isOver && source.OnlyNewEntries && source.CopiedFromSet == 0 &&
-		source.OpenedBody != nil: // this set replaced a secret that may have leaked, so the older sets are not safe
+	case isOver && replacedSecret: // that secret may have leaked, so the older sets are not safe
 		return endSearch
 	case isOver:
 		return skipSet
@@ -111,7 +111,8 @@ func (s entrySearch) query(source *history.Revision) EntryQuery {
 func FindEntrySetNumber(r *history.Release, v *history.Revision, name string, m *history.Machine, take EntryLookupFunc) (number int64, missing error) {
 	s := entrySearch{r, v, name, m, r.EntrySourceRevisions(v, m), take}
 	for i, source := range s.sources {
-		if m != nil && source.OnlyNewEntries && source.OpenedBody != nil && source.Selects(m) {
+		addsEntries := source.OnlyNewEntries && source.OpenedBody != nil
+		if m != nil && addsEntries && source.Selects(m) {
 			number = max(number, source.EntriesRevision) // even if the file comes from an older set, or every sync would send it again
 		}
 
@@ -138,7 +139,9 @@ func FindEntrySetNumber(r *history.Release, v *history.Revision, name string, m 
 			if fault.CodeOf(err) != orderspec.CodeNoEntry {
 				return max(number, source.EntriesRevision), err
 			}
-			missing = cmp.Or(missing, err)
+			if missing == nil {
+				missing = err
+			}
 		}
 	}
 
@@ -254,7 +257,10 @@ func (entry *NamedEntry) fillingLookupFunc(sets EntrySets) EntryLookupFunc {
 		exists := func(name string) bool { return entries[name].Archive != nil }
 		chosen, err := orderspec.ChoosePerMachineFile(q.Name, q.Labels, exists)
 		if !exists(chosen) {
-			return cmp.Or(err, error(fault.New(fault.NotFound, orderspec.CodeNoEntry, "no per-machine file")))
+			if err != nil {
+				return err
+			}
+			return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no per-machine file")
 		}
 		*entry = NamedEntry{chosen, entries[chosen].Archive, source}
 		return nil

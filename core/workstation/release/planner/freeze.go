@@ -32,7 +32,8 @@ func (d *Delivery) ChangesVersion() bool { return !d.IsReinstall && !d.Version.I
 // at.
 func breaksFreeze(r *history.Release, m *history.Machine, version wire.ReleaseMark) bool {
 	own := r.FrozenVersion(m)
-	return r.IsFrozen(m) && (own == nil || own.Mark() != version)
+	isOtherVersion := own == nil || own.Mark() != version
+	return r.IsFrozen(m) && isOtherVersion
 }
 
 func (d *Delivery) breaksFreeze(r *history.Release, m *history.Machine) bool {
@@ -132,7 +133,8 @@ func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 
 	exempt := names(func(m *history.Machine) bool {
 		passesFreeze := releasestate.IsFrozen(m.Labels, r.Name) && !r.IsFrozen(m)
-		return d.ChangesVersion() && r.IsInitialSetup(m) && (passesFreeze || m.Labels[releasestate.WindowLabel] != "")
+		passesLabel := passesFreeze || m.Labels[releasestate.WindowLabel] != ""
+		return d.ChangesVersion() && r.IsInitialSetup(m) && passesLabel
 	})
 	if exempt != "" {
 		p.Warnings = append(p.Warnings, "labels do not delay the initial setup of "+exempt)
@@ -239,7 +241,8 @@ func RejoinAfterHotfixSteps(r *history.Release, machines []MachineState) (steps 
 	rings := slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return v.OpenedBody == nil || v.Selection().HasOnlyExactNames() })
 	for _, m := range machines {
 		c := change{m.Target, rings.Assign(m.Machine).Target}
-		if m.frozen || c.to == nil || !history.IsGood(c.to) || c.from.Version == c.to.Version {
+		hasGoodRing := c.to != nil && history.IsGood(c.to)
+		if m.frozen || !hasGoodRing || c.from.Version == c.to.Version {
 			continue
 		}
 		if names[c] == nil {

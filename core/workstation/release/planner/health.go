@@ -40,7 +40,8 @@ func healthByVersionNumber(r *history.Release) map[int64]releasestate.VersionHea
 // isExemptFromHealthHold reports whether the machine's order runs even if the version is unhealthy, because it is a rollback or the
 // user selected the machine by name. See wire.OrderBasis.Urgent.
 func (d *Delivery) isExemptFromHealthHold(m *history.Machine) bool {
-	return d.Version.IsRollback() || d.TypedSelection.ListsByName(m) || (d.reinstallSelection != nil && d.reinstallSelection.ListsByName(m))
+	isReinstalledByName := d.reinstallSelection != nil && d.reinstallSelection.ListsByName(m)
+	return d.Version.IsRollback() || d.TypedSelection.ListsByName(m) || isReinstalledByName
 }
 
 // predecessorVersionsByName maps the name of each replacement machine to the version numbers on the machines that it replaced.
@@ -78,7 +79,8 @@ func (p *Planner) replacesMachineThatRan(m *history.Machine, v *history.Revision
 // exempt as a replacement (see replacesMachineThatRan). The order lacks that exemption if it was signed before the machine was
 // confirmed, or by an older fleet. A sync then replaces the order.
 func (p *Planner) lacksReplacementExemption(m *history.Machine, o wire.OrderRecord) bool {
-	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || (o.ReleaseBasis != nil && o.ReleaseBasis.InheritedVersion) {
+	isExempt := o.ReleaseBasis != nil && o.ReleaseBasis.InheritedVersion
+	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || isExempt {
 		return false
 	}
 	target := pinToFrozenVersion(p.release, m, p.assignableVersions.Assign(m)).Target

@@ -56,15 +56,21 @@ func (p *Planner) orderContradictsSelection(m *history.Machine, o wire.OrderReco
 // mustLeaveRelease reports whether a machine needs an order to leave the release: it has a version installed, no version
 // selects it any more, and it has no such order yet.
 func (p *Planner) mustLeaveRelease(m *history.Machine) bool {
-	if m.InstalledVersion(p.release.Name).Number == 0 || p.belongsToRelease(m) || !p.knowsMembership(m) || runsLostVersion(p.release, m, nil) {
+	if m.InstalledVersion(p.release.Name).Number == 0 || p.belongsToRelease(m) {
+		return false
+	}
+	if !p.knowsMembership(m) || runsLostVersion(p.release, m, nil) {
 		return false
 	}
 	if isDroppedByRename(p.release, m, p.NameBeforeRename) { // fleet rename warns instead
 		return false
 	}
 	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.RepeatInstallOrders), func(o wire.OrderRecord) bool {
-		removes := history.IsOrderOf(o, p.release.Name) && o.Release.IsRemoval()
-		return removes && (releasestate.IsOrderOpen(&o) || (releasestate.NeedsManualRetry(&o) && !p.RetryFailed))
+		if !history.IsOrderOf(o, p.release.Name) || !o.Release.IsRemoval() {
+			return false
+		}
+		awaitsRetry := releasestate.NeedsManualRetry(&o) && !p.RetryFailed
+		return releasestate.IsOrderOpen(&o) || awaitsRetry
 	})
 }
 

@@ -149,7 +149,8 @@ const (
 // MachinesBehindWithoutOrder returns the names of the machines that are missing their good version, and have no pending order.
 func (s Summary) MachinesBehindWithoutOrder() (names []string) {
 	for _, m := range s.Machines {
-		if m.TargetVersion != "" && m.State == releasestate.Behind && !m.OrderOnItsWay && !m.HasUnknownVersions {
+		isBehind := m.TargetVersion != "" && m.State == releasestate.Behind
+		if isBehind && !m.OrderOnItsWay && !m.HasUnknownVersions {
 			names = append(names, m.Name)
 		}
 	}
@@ -165,7 +166,9 @@ func Summarize(r *history.Release) (Summary, error) {
 		if errors.Is(err, history.ErrNoTeamKey) {
 			return sum, err
 		}
-		problem = cmp.Or(problem, err)
+		if problem == nil {
+			problem = err
+		}
 	}
 
 	for _, m := range ringlessOnLostVersions(r) {
@@ -230,7 +233,8 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 
 		problem = cmp.Or(problem, r.CheckNoLaterGap(ring))
 		counts[ring].add(m.DisplayState())
-		isLacked[ring] = isLacked[ring] || (m.DisplayState() == releasestate.Behind && !m.HasUnknownVersions())
+		lacksIt := m.DisplayState() == releasestate.Behind && !m.HasUnknownVersions()
+		isLacked[ring] = isLacked[ring] || lacksIt
 		sum.Counts.add(m.DisplayState())
 		described := m.summary()
 		described.RemedyKind = p.remedyFor(m)
@@ -254,7 +258,8 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 
 	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.RemedyKind == RemedyBack }); i >= 0 {
 		sum.RollbackArgs = rollbackArgs(r, sum.Machines[i].Name)
-		if sum.RollBackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == releasestate.Failed {
+		isLatestBad := sum.RollBackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven
+		if isLatestBad && sum.Machines[i].State == releasestate.Failed {
 			sum.RollbackArgs = []string{r.Name} // one command for all machines of the bad version
 		}
 	}
@@ -266,7 +271,8 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 			sum.Rings = append(sum.Rings, Ring{*summarizeVersion(r, v), *counts[v], isStalled})
 			err := r.CheckNotHeldOrUndecided(v)
 			code := fault.CodeOf(err)
-			if (code == history.CodeHeld || code == history.CodeUndecided) && *counts[v] == (Counts{}) && v != r.LatestVersionChange() {
+			isInDoubt := code == history.CodeHeld || code == history.CodeUndecided
+			if isInDoubt && *counts[v] == (Counts{}) && v != r.LatestVersionChange() {
 				continue // later versions have all its machines, so it blocks nothing
 			}
 			if code == history.CodeHeld {
@@ -274,7 +280,8 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 			}
 		}
 
-		if counts[v] != nil || (v == r.LatestVersionChange() && v.State == history.Unproven) {
+		isRollingOut := v == r.LatestVersionChange() && v.State == history.Unproven
+		if counts[v] != nil || isRollingOut {
 			problem = cmp.Or(problem, r.CheckNotHeldOrUndecided(v))
 		}
 	}
@@ -288,8 +295,9 @@ func (p *Planner) remedyFor(m MachineState) string {
 	r := p.release
 	decisions := p.Decide(m.Machine)
 	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // a machine whose order must be cancelled first is in Summary.MachinesToCancelOrRemove
+	mustWait := releasestate.IsOrderOpen(m.OpenOrFailedOrder) || m.DisplayState() == releasestate.Frozen
 	switch {
-	case !getsOrder && (releasestate.IsOrderOpen(m.OpenOrFailedOrder) || m.DisplayState() == releasestate.Frozen):
+	case !getsOrder && mustWait:
 		return ""
 	case hasLostEntry(r, m):
 		return RemedyEach

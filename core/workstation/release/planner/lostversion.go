@@ -17,7 +17,8 @@ import (
 // "target" can be nil.
 func runsLostVersion(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	has := m.InstalledVersion(r.Name).Number
-	return r.IsLossAccepted(has) && has > r.OldestAssignableNumber() && (target == nil || has > target.Mark().Number)
+	isAheadOfTarget := target == nil || has > target.Mark().Number
+	return r.IsLossAccepted(has) && has > r.OldestAssignableNumber() && isAheadOfTarget
 }
 
 // ringlessOnLostVersions returns the machines that run a lost version, and that no remaining version selects.
@@ -67,7 +68,10 @@ func installedEntrySet(r *history.Release, m *history.Machine) int64 {
 // wouldLackLostEntry reports whether the machine got its per-machine file with a lost version, and v has no per-machine
 // files, so that v would run without the secret. v can be nil.
 func wouldLackLostEntry(r *history.Release, m *history.Machine, v *history.Revision) bool {
-	return (v == nil || v.EntriesRevision == 0) && runsLostVersion(r, m, nil) && r.IsLossAccepted(m.InstalledVersion(r.Name).EachEntryNumber)
+	if v != nil && v.EntriesRevision != 0 {
+		return false
+	}
+	return runsLostVersion(r, m, nil) && r.IsLossAccepted(m.InstalledVersion(r.Name).EachEntryNumber)
 }
 
 // checkEntriesNotLost returns an error if a new version would have inherited per-machine files that the depot has lost.
@@ -89,7 +93,10 @@ func hasLostEntry(r *history.Release, m MachineState) bool {
 		return false
 	}
 	return history.Find(r.EntrySourceRevisions(m.Target, m.Machine), func(v *history.Revision) bool {
-		return v.EntriesRevision > installedEntrySet(r, m.Machine) && (!v.OnlyNewEntries || v.Selects(m.Machine))
+		if v.EntriesRevision <= installedEntrySet(r, m.Machine) {
+			return false
+		}
+		return !v.OnlyNewEntries || v.Selects(m.Machine)
 	}) == nil
 }
 
@@ -116,7 +123,8 @@ func lostVersionPlaceholder(r *history.Release, m *history.Machine) *history.Rev
 // good version. "target" can be nil.
 func hasLostRollback(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	name := m.InstalledVersion(r.Name).Version
-	if target == nil || target.TakesBackNumber != 0 || target.Version == name || !runsLostVersion(r, m, target) {
+	isOtherVersion := target != nil && target.TakesBackNumber == 0 && target.Version != name
+	if !isOtherVersion || !runsLostVersion(r, m, target) {
 		return false
 	}
 	return history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool {
@@ -137,7 +145,8 @@ func findLostRollback(r *history.Release, machines []MachineState) *LostRollback
 	var from *history.Revision
 	var names []string
 	for _, m := range machines {
-		if hasLostRollback(r, m.Machine, m.Target) && !releasestate.IsOrderOpen(m.OpenOrFailedOrder) && (from == nil || from == m.Target) {
+		sharesTarget := from == nil || from == m.Target
+		if hasLostRollback(r, m.Machine, m.Target) && !releasestate.IsOrderOpen(m.OpenOrFailedOrder) && sharesTarget {
 			from = m.Target
 			names = append(names, m.DisplayName())
 		}
@@ -153,7 +162,8 @@ func findLostRollback(r *history.Release, machines []MachineState) *LostRollback
 		lost.RepeatHints = append(lost.RepeatHints, ring)
 	}
 
-	if named := rollbackHintByName(r, names...); named != nil && (ring == nil || !slices.Equal(ring.Machines, names)) {
+	ringHasSameMachines := ring != nil && slices.Equal(ring.Machines, names)
+	if named := rollbackHintByName(r, names...); named != nil && !ringHasSameMachines {
 		lost.RepeatHints = append(lost.RepeatHints, named)
 	}
 

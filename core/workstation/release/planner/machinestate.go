@@ -81,8 +81,9 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 
 	installed := r.Revision(has.Number)
 	repeat := m.OpenOrFailedReinstall(r.Name)
+	runsBadVersion := installed != nil && (installed.State == history.Failed || installed.State == history.Cancelled)
 	switch {
-	case s.State == releasestate.Ahead && installed != nil && (installed.State == history.Failed || installed.State == history.Cancelled):
+	case s.State == releasestate.Ahead && runsBadVersion:
 		s.State = releasestate.Failed
 	case lost && s.State == releasestate.Current:
 		s.State = releasestate.Ahead

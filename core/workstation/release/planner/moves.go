@@ -27,7 +27,10 @@ func (m EntryMove) lacksNewEntry() bool { return m.FormerNameOrLabel != "" && m.
 
 // isRename reports whether the move was caused by a rename, and not by a label change.
 func (m EntryMove) isRename(machine *history.Machine) bool {
-	return m.FormerNameOrLabel != "" && (!orderspec.IsLabelEntryName(m.FormerNameOrLabel) || machine.HasLabel(m.FormerNameOrLabel))
+	if m.FormerNameOrLabel == "" {
+		return false
+	}
+	return !orderspec.IsLabelEntryName(m.FormerNameOrLabel) || machine.HasLabel(m.FormerNameOrLabel)
 }
 
 // FindEntryMoves returns, by ID, the request's machines that no longer have the name or label for which they got their
@@ -68,7 +71,11 @@ func findEntryMove(r *history.Release, sets EntrySets, m MachineState, unfrozen 
 	next = slices.DeleteFunc(append(next, unfrozen.Target), func(v *history.Revision) bool { return v == nil || r.CheckNotHeld(v) != nil })
 	versions := append([]*history.Revision{r.Revision(m.InstalledVersion.Number)}, next...)
 	for _, o := range m.WaitingOrders(r.Name) {
-		if v := r.RevisionOf(o); v != nil && usesMachineNamedEntry(o) && r.CheckNotHeld(v) == nil && !slices.Contains(versions, v) {
+		v := r.RevisionOf(o)
+		if v == nil || !usesMachineNamedEntry(o) {
+			continue
+		}
+		if r.CheckNotHeld(v) == nil && !slices.Contains(versions, v) {
 			versions = append(versions, v)
 		}
 	}
@@ -140,7 +147,10 @@ func staleEntryName(r *history.Release, sets EntrySets, v *history.Revision, m *
 				}
 				isCurrent = true
 			}
-			isCurrent = isCurrent || (isPending && (name == m.Name || m.HasLabel(name)))
+			fitsMachine := name == m.Name || m.HasLabel(name)
+			if isPending && fitsMachine {
+				isCurrent = true
+			}
 		}
 
 		if isCurrent {

@@ -57,7 +57,10 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 func (p *Planner) shouldReplaceEndedOrder(o wire.OrderRecord) bool {
 	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.ReleaseBasis == nil
 	neverRan := o.State == wire.OrderRefused || o.State == wire.OrderCancelled
-	return (lacksReason && slices.Contains(p.ChangedLabelKeys, releasestate.FreezeLabel)) || (neverRan && p.authorChangedSinceOrder(o))
+	if lacksReason && slices.Contains(p.ChangedLabelKeys, releasestate.FreezeLabel) {
+		return true
+	}
+	return neverRan && p.authorChangedSinceOrder(o)
 }
 
 // isHotfix reports whether a user created an order on purpose despite the machine's freeze. v can be nil.
@@ -74,7 +77,10 @@ func overridesFreeze(v *history.Revision, m *history.Machine) bool {
 		return false
 	}
 	byOlderProgram := v.FreezeOverridesMachineIDs == nil && len(v.HotfixReplacesRevisions) > 0
-	return slices.Contains(v.FreezeOverridesMachineIDs, m.ID) || (byOlderProgram && v.UserSelection().ListsByName(m))
+	if slices.Contains(v.FreezeOverridesMachineIDs, m.ID) {
+		return true
+	}
+	return byOlderProgram && v.UserSelection().ListsByName(m)
 }
 
 func (p *Planner) orderHasStaleEntryName(m *history.Machine, o wire.OrderRecord) bool {
@@ -109,7 +115,10 @@ func (p *Planner) authorChangedSinceOrder(o wire.OrderRecord) bool {
 		return false
 	}
 	v := p.release.RevisionOf(o)
-	return p.AdoptedVersions[o.Release.Number] || (v != nil && o.ReleaseBasis != nil && o.ReleaseBasis.AuthorKeyID != history.SignerTag(v.AuthorKey()))
+	if p.AdoptedVersions[o.Release.Number] {
+		return true
+	}
+	return v != nil && o.ReleaseBasis != nil && o.ReleaseBasis.AuthorKeyID != history.SignerTag(v.AuthorKey())
 }
 
 // OrderBasis returns the facts that the plane stores with a machine's order, so that a later sync can tell if the order is
@@ -131,8 +140,11 @@ func (d *Delivery) OrderBasis(r *history.Release, m *history.Machine) *wire.Orde
 func (p *Planner) MachinesToCrossCheck() []*history.Machine {
 	return history.Filter(p.release.TeamMachines, func(m *history.Machine) bool {
 		outdated := func(o wire.OrderRecord) bool { return p.whyOutdated(m, o) != "" }
-		return p.AppliesTo(m) && (p.EntryMovesByMachine[m.ID].FormerNameOrLabel != "" || p.mustLeaveRelease(m) ||
-			slices.ContainsFunc(m.WaitingOrders(p.release.Name), outdated))
+		if !p.AppliesTo(m) {
+			return false
+		}
+		hasMoved := p.EntryMovesByMachine[m.ID].FormerNameOrLabel != ""
+		return hasMoved || p.mustLeaveRelease(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), outdated)
 	})
 }
 
@@ -180,7 +192,8 @@ func (p *Planner) isHeldByDispute(m, atPlane *history.Machine) bool {
 // target version has since replaced.
 func (p *Planner) orderHasObsoleteEntry(m *history.Machine, o wire.OrderRecord) bool {
 	target := p.assignableVersions.Assign(m).Target
-	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersionAndOrder(target) || p.release.IsFrozen(m) {
+	predatesTarget := target != nil && o.Release.Number < target.Mark().Number
+	if !predatesTarget || !m.LacksVersionAndOrder(target) || p.release.IsFrozen(m) {
 		return false
 	}
 	return p.release.ObsoletesEntrySet(cmp.Or(p.release.Revision(target.EntriesRevision), target), o.ReleaseBasis.EachEntryNumber, m)
@@ -190,5 +203,6 @@ func (p *Planner) orderHasObsoleteEntry(m *history.Machine, o wire.OrderRecord) 
 // it submitted the orders.
 func (p *Planner) awaitsUnsentRollback(m *history.Machine) bool {
 	v := p.assignableVersions.Assign(m).LatestSelecting
-	return v != nil && v.IsRollback() && isBatchUnsent(v) && !p.release.IsFrozen(m)
+	isUnsentRollback := v != nil && v.IsRollback() && isBatchUnsent(v)
+	return isUnsentRollback && !p.release.IsFrozen(m)
 }

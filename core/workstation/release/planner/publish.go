@@ -85,7 +85,8 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 	// The files of a failed or unproven version must not spread to other rings.
 	versions := r.VersionsAndPromotions()
 	before := cmp.Or(history.Find(versions, func(other *history.Revision) bool {
-		return other.EntriesRevision != 0 && (other.State == history.Good || !other.UsesRings || bytes.Equal(other.ScopeDigest, v.ScopeDigest))
+		maySpread := other.State == history.Good || !other.UsesRings || bytes.Equal(other.ScopeDigest, v.ScopeDigest)
+		return other.EntriesRevision != 0 && maySpread
 	}), versions[0])
 
 	v.EntrySetID, v.OpenedBody.Work.EachName = before.EntrySetID, before.EachName
@@ -133,7 +134,10 @@ func (draft Publication) FillRevision(r *history.Release, v *history.Revision, m
 	d = NewDelivery(v, machines)
 	d.ApplyTimingAndOptions(draft, work)
 	d.FilesFromCommandLine = true
-	return d, cmp.Or(err, checkEntriesNotLost(r, v, machines))
+	if err != nil {
+		return d, err
+	}
+	return d, checkEntriesNotLost(r, v, machines)
 }
 
 // SelectMachines returns the machines that a draft selects, limited to those that the publishing key has access to.
@@ -190,7 +194,8 @@ func (draft Publication) CheckJobNotUndoingRollback(r *history.Release, own team
 func (draft Publication) earlierPublication(r *history.Release) *history.Revision {
 	last := findPublication(r, draft.Version)
 	ofOtherRing := history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool {
-		return v.Version == draft.Version && v.PromotesNumber == 0 && !bytes.Equal(v.ScopeDigest, last.ScopeDigest) && draft.repeats(r, v)
+		isSamePublication := v.Version == draft.Version && v.PromotesNumber == 0
+		return isSamePublication && !bytes.Equal(v.ScopeDigest, last.ScopeDigest) && draft.repeats(r, v)
 	})
 	return cmp.Or(ofOtherRing, last)
 }
@@ -201,7 +206,11 @@ func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
 	if !r.HasNoBlockingGap() || !canReuseRevision(r, v) {
 		return false
 	}
-	return !v.UsesRings || ((v.KeepsOnlySelected || !draft.RemoveUnselected) && bytes.Equal(v.ScopeDigest, draft.ScopeDigest))
+	if !v.UsesRings {
+		return true
+	}
+	addsOnlyFlag := draft.RemoveUnselected && !v.KeepsOnlySelected
+	return !addsOnlyFlag && bytes.Equal(v.ScopeDigest, draft.ScopeDigest)
 }
 
 // checkSameContent returns an error unless a draft has the same command, files and options as v, the existing version with its
@@ -213,7 +222,8 @@ func (draft Publication) checkSameContent(v *history.Revision, work *history.Bod
 		digest, err = work.WithoutWindow().Digest(v)
 		same = bytes.Equal(digest, v.ContentDigest) || bytes.Equal(digest, v.DigestWithoutWindow)
 	}
-	if err == nil && (!same || (work.Work.EachName != "" && v.EntriesRevision == 0)) {
+	addsEach := work.Work.EachName != "" && v.EntriesRevision == 0
+	if differs := !same || addsEach; err == nil && differs {
 		return fault.New(fault.Refused, CodeVersionDiffers,
 			"%s was already published with different scripts, files, options or machines, and versions cannot be changed", v.Mark()).
 			WithSteps(remedy.Fix("publish this as a new version"))

@@ -47,7 +47,10 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 
 	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
 	concerns := func(m MachineState) bool { return m.LatestSelecting == v || m.Target == v }
-	if v == nil || (v != r.LatestVersionChange() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.VersionsInForce(), v)) {
+	isSuperseded := func() bool {
+		return v != r.LatestVersionChange() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.VersionsInForce(), v)
+	}
+	if v == nil || isSuperseded() {
 		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.LatestMark()).
 			WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
@@ -58,7 +61,9 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 
 	machines := history.Filter(r.MachinesLacking(v, r.TeamMachines), func(m *history.Machine) bool {
 		repeat, inBatch := repeats[m.ID]
-		return (repeat || (!inBatch && opts.AddNewMachines)) && v.Selects(m)
+		isAdded := !inBatch && opts.AddNewMachines
+		isWanted := repeat || isAdded
+		return isWanted && v.Selects(m)
 	})
 
 	d := newDeliveryInBatch(v, machines, live, now)

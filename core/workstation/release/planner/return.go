@@ -48,7 +48,8 @@ func (draft Publication) isComparablePublication(v *history.Revision) bool {
 func hasMovedOn(m *history.Machine, from wire.ReleaseMark) bool {
 	follows := func(other wire.ReleaseMark) bool { return other.Number > from.Number && other.Version != from.Version }
 	isPending := slices.ContainsFunc(m.Report.Orders, func(o wire.OrderRecord) bool {
-		return history.IsOrderOf(o, from.Name) && releasestate.IsOrderOpen(&o) && !o.Release.IsRemoval() && follows(*o.Release)
+		installs := history.IsOrderOf(o, from.Name) && !o.Release.IsRemoval()
+		return installs && releasestate.IsOrderOpen(&o) && follows(*o.Release)
 	})
 	return isPending || follows(m.InstalledVersion(from.Name).ReleaseMark)
 }

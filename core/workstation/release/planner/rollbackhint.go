@@ -132,7 +132,8 @@ func checkRollbackUnambiguous(r *history.Release, last *history.Revision) error 
 		if m.Target == nil || m.Target.TakesBackNumber != 0 {
 			continue
 		}
-		if m.Target.Mark().Number > last.Mark().Number || (m.isUnhealthyAtTarget() && !lastFails) {
+		isLikelierCulprit := m.isUnhealthyAtTarget() && !lastFails
+		if m.Target.Mark().Number > last.Mark().Number || isLikelierCulprit {
 			return fault.Usagef("cannot tell whether to roll back %s or %s; select the machines explicitly", m.Target.Version, last.Version).
 				WithSteps(rollbackRemedyStep(r, m.Target), rollbackRemedyStep(r, last))
 		}

@@ -151,7 +151,9 @@ func (p *Planner) addDeliveries(plan *SyncPlan, batches map[batchKey][]*history.
 		for kind := range batchKinds {
 			group := batches[batchKey{v, kind}]
 			if len(group) > 0 || targets[v] {
-				err = cmp.Or(unusable, err)
+				if unusable != nil {
+					err = unusable
+				}
 			}
 
 			if len(group) > 0 && unusable == nil {
@@ -197,7 +199,8 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 // rollout of an unproven version keep their own window, because the user chose --window for the repair.
 func (plan SyncPlan) WindowFlagAppliesTo(d *Delivery) bool {
 	repairs := slices.ContainsFunc(plan.Deliveries, func(d *Delivery) bool { return d.IsReinstall })
-	return d.reinstallSelection != nil && (!repairs || d.ExistingBatch == nil)
+	continuesRollout := repairs && d.ExistingBatch != nil
+	return d.reinstallSelection != nil && !continuesRollout
 }
 
 // WindowConfirmWarnings returns the Preview.ConfirmWarnings that the request's --window would cause, so that a command can
@@ -288,7 +291,10 @@ func ErrorDetailOf(err error) wire.ErrorDetail {
 func planRemoval(r *history.Release, opts SyncRequest, now time.Time) (plan SyncPlan, _ error) {
 	v := r.LatestVersionChange()
 	machines := history.Filter(MachinesNeedingRemoval(r, v), func(m *history.Machine) bool {
-		return opts.AppliesTo(m) && (opts.RetryFailed || !releasestate.NeedsManualRetry(m.LatestOrderFor(v)))
+		if !opts.AppliesTo(m) {
+			return false
+		}
+		return opts.RetryFailed || !releasestate.NeedsManualRetry(m.LatestOrderFor(v))
 	})
 	if len(machines) == 0 {
 		return plan, nil

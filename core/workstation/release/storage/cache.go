@@ -68,8 +68,12 @@ func newReadCache(client *batch.Client) ReadCache {
 // matchesListing reports whether the cached copy can be used for an object that the depot lists: its size and time match the
 // listing, and its content matches the digest in the name.
 func (d cachedDocument) matchesListing(o history.Object, listed depot.ShelfItem) bool {
-	isListed := int64(len(d.SignedFile)) == listed.Size && (d.ListedAt.IsZero() || d.ListedAt.Equal(listed.StoredAt))
-	return isListed && (d.justDownloaded || history.Header{Kind: o.Kind, Release: o.Release, Number: o.RevisionNumber}.ObjectOf(d.SignedFile, d.Signer) == o)
+	hasListedTime := d.ListedAt.IsZero() || d.ListedAt.Equal(listed.StoredAt)
+	if int64(len(d.SignedFile)) != listed.Size || !hasListedTime {
+		return false
+	}
+	header := history.Header{Kind: o.Kind, Release: o.Release, Number: o.RevisionNumber}
+	return d.justDownloaded || header.ObjectOf(d.SignedFile, d.Signer) == o
 }
 
 func isCacheable(o history.Object) bool {

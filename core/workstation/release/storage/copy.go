@@ -144,9 +144,14 @@ func (c *copyRun) copyAll(ctx context.Context, releases map[string]copyStages, r
 	for _, name := range slices.Sorted(maps.Keys(releases)) {
 		err := c.copyRelease(ctx, name, releases[name])
 		if errors.Is(err, depot.ErrUnreachable) || ctx.Err() != nil { // the others would fail too
-			return cmp.Or(err, ctx.Err())
+			if err != nil {
+				return err
+			}
+			return ctx.Err()
 		}
-		first = cmp.Or(first, err)
+		if first == nil {
+			first = err
+		}
 	}
 
 	return cmp.Or(first, c.copyStages(ctx, records))

@@ -152,7 +152,8 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if !orderspec.IsEntryName(name) || (orderspec.IsHiddenOrSystemFile(name) && s.release.MachineNamed(name) == nil) {
+		isClutter := orderspec.IsHiddenOrSystemFile(name) && s.release.MachineNamed(name) == nil
+		if !orderspec.IsEntryName(name) || isClutter {
 			continue
 		}
 

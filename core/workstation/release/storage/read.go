@@ -140,7 +140,10 @@ func successorNamesOfAbsent(client *batch.Client, listed []*history.Machine) (ma
 	for _, m := range listed {
 		delete(absent, m.ID)
 	}
-	return absent, cmp.Or(deletedErr, err)
+	if deletedErr != nil {
+		return absent, deletedErr
+	}
+	return absent, err
 }
 
 // addDocumentsAndDecrypt gives a release the documents that loadDocuments has read, and decrypts their bodies.
