@@ -32,7 +32,8 @@ func runInMux(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, 
 // appForMux builds only the commands for sessions if the line begins with one. The whole table costs a tenth of a short command's time.
 func appForMux(getenv func(string) string, via reach.Reach, args []string) *command.App {
 	whole := sync.OnceValue(func() *command.App { return newApp(getenv, "", commands(installenv.Build{}, via)) })
-	if len(args) < 2 || (args[1] != "exec" && args[1] != "rsh") {
+	beginsWithSessionCommand := len(args) >= 2 && (args[1] == "exec" || args[1] == "rsh")
+	if !beginsWithSessionCommand {
 		return whole()
 	}
 

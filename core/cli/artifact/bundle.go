@@ -77,7 +77,9 @@ type bundleDoc struct {
 
 func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	out := opts.outFile
-	if st, err := os.Lstat(out); out == "" || out == "-" || (err == nil && !st.Mode().IsRegular()) {
+	st, statErr := os.Lstat(out)
+	isSpecial := statErr == nil && !st.Mode().IsRegular()
+	if out == "" || out == "-" || isSpecial {
 		return fault.Usagef("--out must name a regular file, not %q", out)
 	}
 

@@ -54,7 +54,9 @@ func (c *auditChain) verifyNext(e wire.AuditEntry) error {
 		// The plane logs the wire.ActionAuditPrune entry before it deletes the old entries. If the plane was
 		// interrupted in between, "through" can be higher than the number of the last entry that was actually
 		// deleted.
-		c.sawPruneEntry = c.sawPruneEntry || (err == nil && through >= c.lastPruned.Seq)
+		if err == nil && through >= c.lastPruned.Seq {
+			c.sawPruneEntry = true
+		}
 	}
 
 	c.verifiedHead = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}

@@ -167,7 +167,8 @@ func completeCopyArg(ctx context.Context, c *factory.Call, word string) (found [
 // matchesTypedName reports whether a file name starts with the typed text. Hidden files match only once the leading
 // dot is typed.
 func matchesTypedName(name, typed string) bool {
-	return strings.HasPrefix(name, typed) && (typed != "" || !strings.HasPrefix(name, ".")) && !strings.Contains(name, "/")
+	isHidden := typed == "" && strings.HasPrefix(name, ".")
+	return strings.HasPrefix(name, typed) && !isHidden && !strings.Contains(name, "/")
 }
 
 // LookupTimeout is the timeout for fetching completions from the plane or another program. It is shorter than

@@ -82,7 +82,11 @@ func (doc *depotDoc) freeFilesAndAddUsage(ctx context.Context, c *factory.Call) 
 	if finder, err := batchcmd.OpenFinder(c); err == nil { // a depot can be shown without a login
 		ownErr := finder.FreeFinishedUploads(ctx, d, "")
 		teamErr := finder.FreeFinishedTeamUploads(ctx, d)
-		if err := cmp.Or(ownErr, teamErr); err != nil {
+		err := ownErr
+		if err == nil {
+			err = teamErr
+		}
+		if err != nil {
 			c.Notef("fleet: cannot free files: %s", err)
 		}
 		for _, u := range finder.Store.Uploads(d) {

@@ -30,7 +30,8 @@ const selectedMachine = "*"
 func parseCopyArg(word string) copyArg {
 	colon := strings.IndexByte(word, ':')
 	slash := strings.IndexByte(word, '/')
-	if colon <= 0 || (slash >= 0 && slash < colon) {
+	isColonInPath := slash >= 0 && slash < colon
+	if colon <= 0 || isColonInPath {
 		return copyArg{raw: word, path: word}
 	}
 	return copyArg{raw: word, machine: word[:colon], path: word[colon+1:]}

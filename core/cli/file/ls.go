@@ -114,7 +114,8 @@ func (l *listing) add(entry wire.FileInfo) error {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", maxJSONEntries).
 			WithHint("use --jsonl")
 	}
-	if l.call.JSON || (len(l.unprinted) < maxSortedEntries && l.unprintedBytes < maxSortedBytes) {
+	hasRoom := len(l.unprinted) < maxSortedEntries && l.unprintedBytes < maxSortedBytes
+	if l.call.JSON || hasRoom {
 		return nil
 	}
 

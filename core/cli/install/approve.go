@@ -165,7 +165,9 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 		}
 
 		shared.storeAudienceKey(c, p, did.Machine, n.name)
-		err = cmp.Or(err, p.Admissions().RemovePendingApproval(code.LookupPart))
+		if removeErr := p.Admissions().RemovePendingApproval(code.LookupPart); err == nil {
+			err = removeErr
+		}
 
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}

@@ -28,7 +28,9 @@ func (w waitingCopies) attachPendingApprovals(begun map[string]localstate.Approv
 		}
 		one.interruptedApproval = &approval
 		key := normalizeSerial(one.SerialNumber)
-		if holder := w.teamMachineBySerial[key]; w.countBySerial[key] == 1 && (holder == approval.MachineName || wire.IsMachineID(holder)) {
+		holder := w.teamMachineBySerial[key]
+		mayBeItsOwn := holder == approval.MachineName || wire.IsMachineID(holder)
+		if w.countBySerial[key] == 1 && mayBeItsOwn {
 			one.heldReason = ""
 		}
 	}
@@ -39,7 +41,8 @@ func matchesApproval(b *localstate.Approval, name string, labels map[string]stri
 	recorded := maps.Clone(b.Labels)
 	maps.DeleteFunc(recorded, func(key, _ string) bool {
 		_, given := labels[key]
-		inherited := replace && (isCheckInTimingLabel(key) || slices.Contains(b.MovedLabelKeys, key))
+		isInheritable := isCheckInTimingLabel(key) || slices.Contains(b.MovedLabelKeys, key)
+		inherited := replace && isInheritable
 		return inherited && !given
 	})
 	return name == b.MachineName && replace == (b.ReplacesMachineID != "") && maps.Equal(labels, recorded)

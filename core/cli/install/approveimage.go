@@ -300,7 +300,9 @@ func (a *imageApprovalRun) admitAll(ctx context.Context) (err error) {
 	queueMemberListAndReleases(ctx, a.admitter, &a.catchUp, machines)
 	for _, code := range codes {
 		if ctx.Err() == nil { // after an interrupt, keep the records, so that a rerun submits the orders
-			err = cmp.Or(err, a.admitter.Plane.Admissions().RemovePendingApproval(code))
+			if removeErr := a.admitter.Plane.Admissions().RemovePendingApproval(code); err == nil {
+				err = removeErr
+			}
 		}
 	}
 

@@ -32,7 +32,8 @@ type approvalCodeAdmitter struct {
 // cannot prompt, or if the problem is anything other than a missing login.
 func fallBackToAnonymous(c *factory.Call, was error) (*localstate.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
-	if f == nil || f.Code != wire.CodeLoginRequired || c.Factory.Identity.HasAutomationToken() || !c.Interactive() {
+	lacksLogin := f != nil && f.Code == wire.CodeLoginRequired
+	if !lacksLogin || c.Factory.Identity.HasAutomationToken() || !c.Interactive() {
 		return nil, nil, was
 	}
 	p, err := c.Factory.Plane()

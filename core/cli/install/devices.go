@@ -143,7 +143,8 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]deviceRow, error) 
 
 // isCommentRow reports whether a row is a comment, or Excel's line that names the separator.
 func isCommentRow(first string, rest []string) bool {
-	return strings.HasPrefix(first, "# ") || strings.HasPrefix(first, "sep=") || (strings.HasPrefix(first, "#") && len(rest) == 0)
+	isLoneComment := strings.HasPrefix(first, "#") && len(rest) == 0
+	return strings.HasPrefix(first, "# ") || strings.HasPrefix(first, "sep=") || isLoneComment
 }
 
 func deviceColumns(header []string, notef func(string, ...any)) ([]string, error) {

@@ -22,7 +22,8 @@ func (opts *installOptions) confirmFormerName(
 	ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options,
 ) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
-	if !typedID && (!o.MoveFromOtherPlane || o.NameFromHost() != "") {
+	movesWithoutName := o.MoveFromOtherPlane && o.NameFromHost() == ""
+	if !typedID && !movesWithoutName {
 		return "", nil
 	}
 

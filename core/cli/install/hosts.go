@@ -256,6 +256,8 @@ func splitHostLine(line string) (words []string, err error) {
 	var word strings.Builder
 	var quote, last rune
 	for _, c := range line + " " {
+		mayOpenQuote := word.Len() == 0 || last == '='
+		isQuote := c == '"' || c == '\''
 		switch {
 		case c == 0 || c == unicode.ReplacementChar:
 			return nil, textfile.ErrEncoding
@@ -263,7 +265,7 @@ func splitHostLine(line string) (words []string, err error) {
 			quote = 0
 		case quote != 0:
 			word.WriteRune(c)
-		case (c == '"' || c == '\'') && (word.Len() == 0 || last == '='):
+		case isQuote && mayOpenQuote:
 			quote = c
 		case c == '#' && word.Len() == 0:
 			return words, nil
@@ -385,5 +387,6 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 func isProgram(file string, content []byte) bool {
 	info, err := os.Stat(file)
 	isExecutable := err == nil && info.Mode()&0o111 != 0
-	return isExecutable && (bytes.HasPrefix(content, []byte("#!")) || bytes.HasPrefix(content, []byte("\x7fELF")))
+	hasMagic := bytes.HasPrefix(content, []byte("#!")) || bytes.HasPrefix(content, []byte("\x7fELF"))
+	return isExecutable && hasMagic
 }

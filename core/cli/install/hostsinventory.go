@@ -119,7 +119,11 @@ func runAnsible(ctx context.Context, c *command.Call, env []string, program stri
 		cancel()
 	}
 
-	return text, cmp.Or(readErr, cmd.Wait())
+	waitErr := cmd.Wait()
+	if readErr != nil {
+		return text, readErr
+	}
+	return text, waitErr
 }
 
 // utf8Locale returns a UTF-8 locale that needs no installation.
@@ -197,7 +201,8 @@ func (v inventoryVariables) firstValue(names ...string) (string, error) {
 
 		var text string
 		var number json.Number
-		if (json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil) || strings.Contains(text, "{{") {
+		isStructured := json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil
+		if isStructured || strings.Contains(text, "{{") {
 			return "", fmt.Errorf("%s is a template or is encrypted, so only Ansible knows its value", name)
 		}
 
@@ -237,7 +242,8 @@ func (v inventoryVariables) becomesRoot() (bool, error) {
 	}
 
 	becomes, err := parseYesNo("ansible_become", cmp.Or(become, "yes"))
-	isUsual := cmp.Or(user, "root") == "root" && strings.TrimPrefix(cmp.Or(method, "sudo"), "ansible.builtin.") == "sudo"
+	usesSudo := strings.TrimPrefix(cmp.Or(method, "sudo"), "ansible.builtin.") == "sudo"
+	isUsual := usesSudo && cmp.Or(user, "root") == "root"
 	if becomes && !isUsual {
 		return false, errors.New("fleet supports becoming root through sudo only; check ansible_become_user and ansible_become_method")
 	}
@@ -257,11 +263,15 @@ func (v inventoryVariables) sshRoute(defaults ansibleDefaults, typed sshconfig.F
 			args = defaults.sshArgsBySetting[name]
 		}
 		line.WriteString(args + " ")
-		unreadable = cmp.Or(unreadable, err)
+		if unreadable == nil {
+			unreadable = err
+		}
 	}
 
 	route, err := parseSSHRoute(line.String(), typed.ConfigFile != "")
-	err = cmp.Or(unreadable, err)
+	if unreadable != nil {
+		err = unreadable
+	}
 	isProxy := func(option string) bool { return strings.HasPrefix(strings.ToLower(option), "proxy") }
 	typesProxy := typed.ProxyJump != "" || typed.Transport != "" || slices.ContainsFunc(typed.Options, isProxy)
 	switch {
@@ -298,7 +308,8 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.CompareNatural) {
 		variables := mergeHostVariables(host, memberships[host], groups, depths)
 		connection, _ := variables.firstValue("ansible_connection")
-		if connection != "" && !strings.HasSuffix(connection, "ssh") && connection != "paramiko" && connection != "smart" {
+		usesSSH := strings.HasSuffix(connection, "ssh") || slices.Contains([]string{"", "paramiko", "smart"}, connection)
+		if !usesSSH {
 			skipped = append(skipped, host)
 			continue
 		}
@@ -353,7 +364,8 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		return err
 	}
 
-	words := []string{formatSSHDestination(cmp.Or(user, defaults.user, route.user), cmp.Or(address, host), cmp.Or(port, defaults.port, route.port))}
+	user, port = cmp.Or(user, defaults.user, route.user), cmp.Or(port, defaults.port, route.port)
+	words := []string{formatSSHDestination(user, cmp.Or(address, host), port)}
 	words = append(words, list.nameOptionIfValid(host, address)...)
 	for _, group := range groups {
 		if wire.CheckName("group."+group) == nil {

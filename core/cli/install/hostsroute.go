@@ -114,7 +114,10 @@ func parseSSHRoute(line string, hasOwnConfig bool) (route inventoryRoute, err er
 	}
 
 	route.hasOtherArgs = route.hasOtherArgs || len(args.options) > 0
-	return route, cmp.Or(err, args.rejectRoutingOptions(hasOwnConfig))
+	if err != nil {
+		return route, err
+	}
+	return route, args.rejectRoutingOptions(hasOwnConfig)
 }
 
 var netcatPattern = sync.OnceValue(func() *regexp.Regexp {

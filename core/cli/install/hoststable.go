@@ -92,7 +92,10 @@ func warnOfLabelColumnTypo(column string, notef func(string, ...any)) {
 func isHostsCSV(file string, text []byte) bool {
 	_, header := openHostsCSV(text)
 	hasOption := slices.ContainsFunc(header, func(h string) bool { return strings.Contains(h, "=") })
-	return (len(header) > 1 && !hasOption) || (header != nil && strings.HasSuffix(strings.ToLower(file), ".csv"))
+	if len(header) > 1 && !hasOption {
+		return true
+	}
+	return header != nil && strings.HasSuffix(strings.ToLower(file), ".csv")
 }
 
 func parseHostsCSV(c *command.Call, base install.Options, text []byte) ([]install.Options, error) {
@@ -151,7 +154,8 @@ func looksLikeHeader(cells []string) bool {
 		headings[hostColumnForHeading(cell)] = true
 	}
 	delete(headings, "")
-	return (headings["host"] || headings["address"]) && len(headings) > 1
+	hasHost := headings["host"] || headings["address"]
+	return hasHost && len(headings) > 1
 }
 
 // rowAsHostLine returns a row as the words of a line in fleet's own format, or nil for an empty row.

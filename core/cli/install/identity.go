@@ -67,9 +67,13 @@ func queueConfirmedName(p *localstate.Plane, m *wire.Machine, o install.Options,
 	}
 
 	entry, err := p.TeamEntries().Get(m.ID)
-	accepted := withEach && o.MachineName == "" && (entry.Name == "" || entry.Name == m.Name)
-	if err != nil || (o.MachineName != m.Name && !accepted) {
+	if err != nil {
 		return err
+	}
+	fitsEntry := entry.Name == "" || entry.Name == m.Name
+	accepted := withEach && o.MachineName == "" && fitsEntry
+	if o.MachineName != m.Name && !accepted {
+		return nil
 	}
 	return p.TeamChangeQueue().QueueName(m.ID, m.Name)
 }

@@ -124,11 +124,16 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 	if err != nil {
 		return what, withAdmitHintIfNoSSH(err, doc, o.MachineName)
 	}
-	defer func() { err = cmp.Or(err, checkSurvivesLogout(at.Call.Call, doc)) }()
+	defer func() {
+		if logoutErr := checkSurvivesLogout(at.Call.Call, doc); err == nil {
+			err = logoutErr
+		}
+	}()
 
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
-	o.MoveFromOtherPlane = o.MoveFromOtherPlane && (o.MachineName == "" || o.MachineName == m.Name)
+	keepsName := o.MachineName == "" || o.MachineName == m.Name
+	o.MoveFromOtherPlane = o.MoveFromOtherPlane && keepsName
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
 	what.DiscoveredMachine = &lookup.Machine{ID: m.ID, Name: m.Name}
 	what.Description = o.Host + "  " + m.Presence + describeChanges("; changed ", what.Changes) + describeKeptLabels(*m, o)
@@ -189,7 +194,8 @@ func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o
 	for _, l := range r.linksByHost[o.Host] {
 		flags, err := sshconfig.ParseFlags(l.SSHArgs)
 		flags.IdentityFiles = o.SSHFlags.IdentityFiles // ignore -i: the key does not affect which machine is reached
-		if err != nil || !slices.Equal(flags.Args(), o.SSHFlags.Args()) || (o.Scope != "" && o.Scope != l.Scope) {
+		isOtherScope := o.Scope != "" && o.Scope != l.Scope
+		if err != nil || !slices.Equal(flags.Args(), o.SSHFlags.Args()) || isOtherScope {
 			continue
 		}
 		if o.Sudo && l.Account != "root" {

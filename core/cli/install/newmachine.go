@@ -111,7 +111,8 @@ func findHalfReplaced(ctx context.Context, plane keyring.TouchAdmitter, name str
 	list, _ := plane.Machines(ctx, wire.MachineFilter{Names: "old-*"}) // the caller then finds none to replace
 	for _, m := range list.Machines {
 		_, retired := m.Labels[naming.ReplacedByLabel]
-		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == nameForReplacedMachine(name, m.ID) {
+		wasRenamed := wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == nameForReplacedMachine(name, m.ID)
+		if wasRenamed && !retired {
 			found = append(found, planeops.Namesake{Machine: m})
 		}
 	}

@@ -55,7 +55,8 @@ func (s *setup) chooseTeamKey(ctx context.Context, account *ssh.Conn, isRerun bo
 		err = nil
 	}
 
-	isChosen := named != "" || (isRerun && err == nil)
+	wasChosenBefore := isRerun && err == nil
+	isChosen := named != "" || wasChosenBefore
 	if !isChosen && s.canPrompt() && !s.install.yes {
 		err = s.promptForTeamKey(ctx, chooser, err)
 	}

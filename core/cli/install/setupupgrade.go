@@ -1,7 +1,6 @@
 package install
 
 import (
-	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/cli/support/installenv"
@@ -125,7 +124,9 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 // checkURLsUnchanged refuses to move a server that is in use.
 func (s *setup) checkURLsUnchanged() error {
 	r := s.savedProgress
-	if cmp.Or(s.planeURL, r.PlaneURL) != r.PlaneURL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
+	movesPlane := s.planeURL != "" && s.planeURL != r.PlaneURL
+	movesDepot := s.depotURL != "" && s.depotURL != r.DepotURL
+	if movesPlane || movesDepot {
 		return fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane at %s and a depot at %s, and they are in use", r.PlaneURL, r.DepotURL).
 			WithHint("to move the plane with its machines, see: fleet help rotate url")
 	}

@@ -80,7 +80,8 @@ func findMachineToMoveToRoot(o install.Options, user string, links []localstate.
 	personal := slices.DeleteFunc(slices.Clone(links), func(l localstate.Link) bool { return l.Account == "root" })
 	own := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Account == user })
 	if !o.Sudo {
-		if root < 0 || own >= 0 || user == "root" || o.Scope != "" {
+		hasOnlyRootMachine := root >= 0 && own < 0
+		if !hasOnlyRootMachine || user == "root" || o.Scope != "" {
 			return nil, nil
 		}
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already runs an agent as root (machine %s)", o.Host, links[root].MachineName).
@@ -118,7 +119,8 @@ func shouldSendReleases(o install.Options) bool { return !o.Sudo || !o.MoveFromO
 
 // confirmRootSigners names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.
 func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.Call, p *localstate.Plane, keys []wire.Signer) error {
-	if opts.quiet && (opts.yes || !c.Interactive()) && !opts.replace { // with --replace, the note about releases is a warning
+	skipsPrompt := opts.yes || !c.Interactive()
+	if opts.quiet && skipsPrompt && !opts.replace { // with --replace, the note about releases is a warning
 		return nil
 	}
 

@@ -23,7 +23,8 @@ const uninstallTimeout = time.Minute
 const slowUninstallThreshold = 5 * time.Second
 
 func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
-	if u.teamKeys == install.RemoveKeys || (u.teamKeys == install.RemoveKeysIfSafe && u.teamSyncsKeys) {
+	removesSyncedKeys := u.teamKeys == install.RemoveKeysIfSafe && u.teamSyncsKeys
+	if u.teamKeys == install.RemoveKeys || removesSyncedKeys {
 		return agentmaint.Order{}, fault.New(fault.Refused, "not_confirmed",
 			"nothing was removed: the machine is not reachable over SSH, and an order cannot remove the team's keys from authorized_keys").
 			WithHint(install.KeepKeysHint)

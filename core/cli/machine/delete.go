@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -72,7 +71,8 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 
 	var rows map[string]wire.Machine
 	asks := c.Interactive() && !selection.HasYesFlag
-	if (asks || !c.WantsJSON()) && !selection.DryRun {
+	talksToUser := asks || !c.WantsJSON()
+	if talksToUser && !selection.DryRun {
 		rows, _ = client.ResolveMachines(ctx, lookup.IDs(machines)) // the records only improve a hint and a question
 	}
 
@@ -98,7 +98,9 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	for _, m := range deleted {
 		if next, found := sameNameSuccessor(plane, m); found {
 			replaced[m.ID] = replaced[m.ID] || links[m.ID].Host == next.Host
-			unlinkErr = cmp.Or(unlinkErr, assignFreedName(plane, links[m.ID], next))
+			if assignErr := assignFreedName(plane, links[m.ID], next); unlinkErr == nil {
+				unlinkErr = assignErr
+			}
 		}
 	}
 
@@ -121,7 +123,10 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 		}
 	}
 
-	return cmp.Or(unlinkErr, deleteErr)
+	if unlinkErr != nil {
+		return unlinkErr
+	}
+	return deleteErr
 }
 
 // confirmOnlineWithoutLink asks before present machines without a link are deleted, because somebody must go to them to
@@ -203,7 +208,8 @@ func isNotAtPlane(err error) bool {
 func (d *deletion) deleteOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	_, err := d.deleteAtPlane(ctx, one.ID) // the plane also says whether the caller may delete
 	_, isForgotten := d.teamOnlyIDs.Load(one.ID)
-	if err != nil && (!isForgotten || !isNotAtPlane(err)) {
+	isOnlyInTeam := err != nil && isForgotten && isNotAtPlane(err)
+	if err != nil && !isOnlyInTeam {
 		return fanout.Outcome{}, err
 	}
 	d.deletedIDs.Store(one.ID, true)

@@ -56,7 +56,8 @@ func useSignedNamesAndLabels(c *command.Call, p *localstate.Plane, machines []wi
 		}
 
 		m.Name = cmp.Or(entry.Name, m.Name)
-		unconfirmed := entry.HasSelfChosenName() || (entry.ID != "" && entry.Name == "")
+		isNameless := entry.ID != "" && entry.Name == ""
+		unconfirmed := entry.HasSelfChosenName() || isNameless
 		if unconfirmed || p.TeamEntries().CheckNameIsFree(m.ID, m.Name) != nil {
 			m.Name = m.ID
 		}
@@ -126,7 +127,8 @@ func ansibleGroupsOf(m wire.Machine) (groups []string) {
 		groups = append(groups, ansibleGroupName(key, value))
 		name, isGroup := strings.CutPrefix(key, "group.")
 		isBuiltIn := slices.Contains([]string{"", "all", "ungrouped", "localhost"}, name)
-		if isGroup && value == "yes" && !isBuiltIn && wire.CheckName(key) == nil {
+		isMember := isGroup && value == "yes"
+		if isMember && !isBuiltIn && wire.CheckName(key) == nil {
 			groups = append(groups, name)
 		}
 	}

@@ -34,7 +34,8 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 	if layout.columns, err = opts.columns(layout); err != nil {
 		return listLayout{}, err
 	}
-	if c.Strict && len(layout.columns) == 1 && !opts.countBySet && !opts.csv() {
+	isBareList := len(layout.columns) == 1 && !opts.countBySet && !opts.csv()
+	if c.Strict && isBareList {
 		c.NoHeader = true // a loop would take the header for a machine
 	}
 

@@ -14,7 +14,8 @@ import (
 // restore (R57). fleet signs the queue when the command ends. If the user would notice that, it only suggests the command.
 func (s *overviewReader) queueAdmittedKeys(ctx context.Context) {
 	login := s.plane.Login()
-	if s.Team == nil || len(s.Team.IDsWithUnrecordedKey) == 0 || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
+	hasUnrecordedKeys := s.Team != nil && len(s.Team.IDsWithUnrecordedKey) > 0
+	if !hasUnrecordedKeys || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
 		return
 	}
 

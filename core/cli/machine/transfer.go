@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -101,7 +100,10 @@ func runTransfer(ctx context.Context, e *installenv.Env, c *factory.Call, opts t
 		if result.Note != "" {
 			one.Notef("%s", result.Note)
 		}
-		return outcome, cmp.Or(err, result.Incomplete)
+		if err != nil {
+			return outcome, err
+		}
+		return outcome, result.Incomplete
 	}, nil)
 }
 

@@ -52,7 +52,10 @@ func (l *connectAttemptLog) queueAttempt(h mux.Hello, err error) {
 	defer l.mu.Unlock()
 
 	_, pending := l.unwrittenByPlane[h.PlaneURL][h.MachineID]
-	if !linked || (!pending && link.LastResult == "ok" && attempt.Result == "ok") {
+	if !linked {
+		return
+	}
+	if isStillOK := link.LastResult == "ok" && attempt.Result == "ok"; isStillOK && !pending {
 		return
 	}
 	if l.unwrittenByPlane == nil {

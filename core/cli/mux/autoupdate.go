@@ -51,7 +51,8 @@ func newAutoUpdater(e *muxEnv) *autoUpdater {
 // the update.
 func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget) {
 	when := m.Hello.UpdatesPolicy
-	if (when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice) || !backoff.Sleep(ctx, updateDelay) {
+	looksForUpdates := when == cmdflags.UpdatesOnConnect || when == cmdflags.UpdatesNotice
+	if !looksForUpdates || !backoff.Sleep(ctx, updateDelay) {
 		return
 	}
 

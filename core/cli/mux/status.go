@@ -84,7 +84,8 @@ func describeUpdate(u wire.MuxAgentUpdate) string {
 	}
 
 	text := fmt.Sprintf(description, u.FromVersion, u.ToVersion)
-	if u.Detail != "" && (u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred || u.State == wire.UpdateSkipped) {
+	wasNotApplied := u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred || u.State == wire.UpdateSkipped
+	if u.Detail != "" && wasNotApplied {
 		text += ": " + u.Detail
 	}
 

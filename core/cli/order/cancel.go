@@ -1,7 +1,6 @@
 package order
 
 import (
-	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
@@ -80,7 +79,9 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	found.TreatAsBatch = opts.asBatch
 	defer freeCancelledUploads(ctx, o.Batches, found)
 	if found.IsSingleOrder() && !opts.stopRunning {
-		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && markVersionNotGood(ctx, c.Call, o.Batches, b, false) {
+		b := found.Batch
+		isEndedBatchOfOne := b != nil && b.Counts.All == 1 && b.EndedAt != nil
+		if isEndedBatchOfOne && markVersionNotGood(ctx, c.Call, o.Batches, b, false) {
 			return printCancellation(c.Call, batch.NewCancellation(found, found), o.Finder)
 		}
 		return cancelWaitingOrder(ctx, c, via, o.Finder, found.Orders[0])
@@ -93,7 +94,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	}
 	if err != nil {
 		if confirmed != nil && c.WantsJSON() { // R59
-			return cmp.Or(err, printCancellation(c.Call, batch.NewCancellation(found, confirmed), o.Finder))
+			_ = printCancellation(c.Call, batch.NewCancellation(found, confirmed), o.Finder) // err matters more
 		}
 		return err
 	}
@@ -107,8 +108,12 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	if opts.stopRunning && len(cancellation.ClaimedOrders) > 0 {
 		err = stopClaimedOrders(ctx, c, via, o.Batches, cancellation)
 	}
-	if printErr := printCancellation(c.Call, cancellation, o.Finder); printErr != nil || err != nil {
-		return cmp.Or(err, printErr)
+	printErr := printCancellation(c.Call, cancellation, o.Finder)
+	if err != nil {
+		return err
+	}
+	if printErr != nil {
+		return printErr
 	}
 	return cancellation.CheckAllEnded(opts.stopRunning)
 }
@@ -124,7 +129,8 @@ func freeCancelledUploads(ctx context.Context, client *batch.Client, found *batc
 
 // markVersionNotGood signs that the version which a batch has published is not good: see release.Snapshot.StoreCancelVerdict.
 func markVersionNotGood(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
-	if b.About == nil || b.About.Release == nil || b.About.Release.IsRemoval() || b.About.IsCatchUp {
+	isOfRelease := b.About != nil && b.About.Release != nil
+	if !isOfRelease || b.About.Release.IsRemoval() || b.About.IsCatchUp {
 		return false
 	}
 

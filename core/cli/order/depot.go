@@ -48,7 +48,7 @@ func (r outputReader) tryPrintViaSSHOrDepot(ctx context.Context, c *factory.Call
 	if !outputs.Depot.Reaches(machines[0]) {
 		return false, nil
 	}
-	if o.State == wire.OrderWaiting || (wire.IsEndedOrderState(o.State) && o.StartedAt == nil) {
+	if hasNotStarted(o) {
 		return true, noOutputError(o)
 	}
 
@@ -58,12 +58,15 @@ func (r outputReader) tryPrintViaSSHOrDepot(ctx context.Context, c *factory.Call
 	one.RawErr = writeDetector{one.RawErr, &printed}
 
 	err = r.explainOutputError(outputs.Print(ctx, one, o.ID), one, o.ID)
-	if err == nil && one.LostOutputBytes > 0 && !one.StdoutComplete && outputGapIsError(c.Call) {
+	if err == nil && hasFatalOutputGap(c.Call, one) {
 		return true, incompleteOutputError()
 	}
 
 	gaveUpOnSSH := one.Link != nil && !outputs.Links.Reaches(one.Machine)
-	if err == nil || ctx.Err() != nil || printed || !gaveUpOnSSH {
+	if err == nil || ctx.Err() != nil {
+		return true, err
+	}
+	if printed || !gaveUpOnSSH {
 		return true, err
 	}
 

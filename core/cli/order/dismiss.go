@@ -56,7 +56,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	for i, d := range dismissals {
 		did, err := finder.Client.DismissFailedOrders(ctx, d)
 		if err != nil && i > 0 && c.WantsJSON() {
-			return cmp.Or(err, c.PrintJSON(sum))
+			_ = c.PrintJSON(sum) // err matters more
 		}
 		if err != nil {
 			return err

@@ -42,7 +42,8 @@ func (opts *runOptions) offerToFollowDuplicate(ctx context.Context, c *factory.C
 		defer printSaveFetchedHint(ctx, c.Call, client, duplicate.BatchName)
 	}
 
-	if opts.detach || (opts.isSubmitCommand && !opts.wait) {
+	submitsOnly := opts.isSubmitCommand && !opts.wait
+	if opts.detach || submitsOnly {
 		_, err := c.Stdout.Println(duplicate.BatchName)
 		return false, err
 	}

@@ -74,6 +74,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 }
 
 func (o *orderOptions) check() error {
+	isStdinTaken := o.envAndInput.input.Send || o.envAndInput.variables.ReadsStdin()
 	switch {
 	case o.batchIDSet && !wire.IsOrderID(o.batchID):
 		return fault.Usagef("--id %q: %s", o.batchID, batch.IDFormatHelp)
@@ -81,7 +82,7 @@ func (o *orderOptions) check() error {
 		return fault.Usagef("--replaces %q: %s", o.replacesKey, batch.IDFormatHelp)
 	case o.scriptSet && o.scriptFile == "":
 		return fault.Usagef("--script is empty")
-	case o.scriptFile == "-" && (o.envAndInput.input.Send || o.envAndInput.variables.ReadsStdin()):
+	case o.scriptFile == "-" && isStdinTaken:
 		return fault.Usagef("cannot use --script - with -i or --env-file -, because they all read standard input")
 	case o.commandTimeout > 0 && o.commandTimeout < time.Second:
 		return fault.Usagef("--timeout must be at least 1s")

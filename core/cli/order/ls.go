@@ -228,7 +228,8 @@ func (l orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderR
 
 	more = errors.Is(err, errLimitReached)
 	if err != nil && !more {
-		return false, cmp.Or(err, flush())
+		_ = flush() // err matters more
+		return false, err
 	}
 
 	return more, flush()

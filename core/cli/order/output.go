@@ -84,7 +84,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	}
 
 	o := found.Orders[0]
-	if o.State == wire.OrderWaiting || (wire.IsEndedOrderState(o.State) && o.StartedAt == nil) {
+	if hasNotStarted(o) {
 		return noOutputError(o)
 	}
 
@@ -103,6 +103,14 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	}
 
 	return err
+}
+
+// hasNotStarted reports whether an order still waits, or ended without running.
+func hasNotStarted(o wire.OrderRecord) bool {
+	if o.State == wire.OrderWaiting {
+		return true
+	}
+	return wire.IsEndedOrderState(o.State) && o.StartedAt == nil
 }
 
 // findTimeout is how long printMachineOrder waits for the plane before it goes on without it.
@@ -164,7 +172,8 @@ func latestLocalOrderOfBatch(c *factory.Call, ref batch.OrderRef) string {
 		return id
 	}
 	for _, s := range batch.NewStore(p).IndexRecords().OfBatch(ref.ID) {
-		if slices.Contains(s.OrderedMachineIDs, ref.Machine) && (ref.Submitter == "" || ref.Submitter == s.Submitter) {
+		fitsSubmitter := ref.Submitter == "" || ref.Submitter == s.Submitter
+		if slices.Contains(s.OrderedMachineIDs, ref.Machine) && fitsSubmitter {
 			id = s.OrderID
 		}
 	}
@@ -248,7 +257,7 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 	printOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
 		outcome := fanout.Outcome{AlreadyPrinted: true, OutputMissing: follow.WithLostBytes(nil, one.LostOutputBytes)}
-		if err == nil && one.LostOutputBytes > 0 && !one.StdoutComplete && outputGapIsError(c.Call) {
+		if err == nil && hasFatalOutputGap(c.Call, one) {
 			return outcome, incompleteOutputError()
 		}
 		return outcome, r.explainOutputError(err, one, ids[one.ID])
@@ -257,6 +266,11 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 	selection := fanout.CommandSpec{StreamsOutput: true, OutputIsFinite: true, SummaryPrefix: "reading the output"}.NewListSelection()
 	selection.GroupOutput = r.groupIdenticalOutput
 	return selection.RunEach(ctx, c, machines, printOne, nil)
+}
+
+// hasFatalOutputGap reports whether part of a machine's standard output may be lost, and the command must fail for that.
+func hasFatalOutputGap(c *command.Call, one *fanout.MachineCall) bool {
+	return one.LostOutputBytes > 0 && !one.StdoutComplete && outputGapIsError(c)
 }
 
 // noOutputError returns the error for an order that has no session on its machine.

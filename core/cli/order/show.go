@@ -61,7 +61,8 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 	if !found.IsSingleOrder() {
 		b := finder.BatchSummary(found)
 		b.TeamRecords = records
-		if len(b.Argv) > 0 && len(records) > 0 && len(records[0].Scripts) > 0 && records[0].Scripts[0].Phase == wire.PhaseScript {
+		hasScripts := len(records) > 0 && len(records[0].Scripts) > 0
+		if len(b.Argv) > 0 && hasScripts && records[0].Scripts[0].Phase == wire.PhaseScript {
 			b.ScriptName = string(b.Argv[0])
 		}
 		return printBatch(c.Call, b)

@@ -45,7 +45,9 @@ func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Ca
 
 	var orders []wire.OrderRecord
 	for _, e := range plan.Pending {
-		e.Err = cmp.Or(e.Err, sendErr)
+		if e.Err == nil {
+			e.Err = sendErr
+		}
 		s.pendingByMachine[e.ID] = e
 		machines = append(machines, e.Machine)
 		if e.Err == nil {
@@ -61,10 +63,11 @@ func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Ca
 
 	// After an interrupt, RunEach would report the remaining machines as not begun, although their orders are at the plane.
 	err = selection.RunEach(context.WithoutCancel(ctx), c, machines, s.machineOutcome, nil)
+	isInterrupted := err != nil && s.manyMachines && ctx.Err() != nil
 	switch {
-	case err != nil && s.manyMachines && ctx.Err() != nil && len(orders) > 0:
+	case isInterrupted && len(orders) > 0:
 		return batch.InterruptedWaitError("batch", cmp.Or(orders[0].Batch, orders[0].ID))
-	case err != nil && s.manyMachines && ctx.Err() != nil:
+	case isInterrupted:
 		return ctx.Err()
 	case err == nil && s.anyCancelledByFailures.Load(): // the failures are on machines of another submission to the batch
 		return &command.SilentExit{Status: fault.Partial}

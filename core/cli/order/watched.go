@@ -21,7 +21,8 @@ const dismissTimeout = 5 * time.Second
 func shouldAutoDismiss(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
 	isPlain := work.Phases == nil && len(opts.fetchPaths) == 0
 	isJob := c.Strict || c.Factory.Identity.HasAutomationToken() || c.Factory.Identity.JobInvitation != nil
-	return isPlain && !isJob && !opts.detach && !c.WantsJSON() && command.IsTerminal(c.Stderr)
+	isWatched := !opts.detach && !c.WantsJSON() && command.IsTerminal(c.Stderr)
+	return isPlain && !isJob && isWatched
 }
 
 // dismissPrintedFailures dismisses the failures that the report has printed. Orders that fail later still need attention.

@@ -202,7 +202,8 @@ func reportTestResults(e *installenv.Env, doc plugin.TestDoc) error {
 	if failed > 0 {
 		return fault.New(fault.Failure, "plugin_nonconforming", "%d of %d checks failed", failed, len(doc.Checks))
 	}
-	if doc.HostName == "" && doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService) && !e.Call.WantsJSON() {
+	isService := doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService)
+	if doc.HostName == "" && isService && !e.Call.WantsJSON() {
 		e.Call.Notef("This test did not start a service, so the plugin may still fail on a machine.\nhint: fleet plugin test %s --host HOST",
 			command.Quote(e.Call.Arg(0)))
 	}

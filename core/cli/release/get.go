@@ -42,7 +42,8 @@ Variables and input are not written. This command requires a member with full ac
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			name, version, named := strings.Cut(opts.nameAndVersion, "=")
-			if (named && version == "") || opts.outputDir == "" {
+			hasEmptyVersion := named && version == ""
+			if hasEmptyVersion || opts.outputDir == "" {
 				return fault.Usagef("VERSION and DIR must not be empty")
 			}
 			return withReleases(ctx, c, via, opts.signKeyFile, []string{name}, func(o loadedReleases) error {

@@ -95,7 +95,9 @@ func runLs(ctx context.Context, c *command.Call, o loadedReleases) error {
 	for _, r := range list {
 		if len(c.Args) > 0 && len(r.Machines) > 0 {
 			c.Stdout.Printf("\n")
-			err = cmp.Or(err, machineTable(r).Write(termtable.ScreenOf(c)))
+			if writeErr := machineTable(r).Write(termtable.ScreenOf(c)); err == nil {
+				err = writeErr
+			}
 		}
 		printAttention(c, caller, r, len(c.Args) == 0)
 	}

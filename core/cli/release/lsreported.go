@@ -44,7 +44,10 @@ func isJobWithoutTeamAccess(c *factory.Call, err error) bool {
 		return false
 	}
 	p, err := c.Factory.Plane()
-	return c.Factory.Identity.HasAutomationToken() || (err == nil && p.Login().HasLimitedKey())
+	if c.Factory.Identity.HasAutomationToken() {
+		return true
+	}
+	return err == nil && p.Login().HasLimitedKey()
 }
 
 // printReportedReleases prints the versions that machines have reported to the plane.
@@ -86,7 +89,8 @@ func groupByRelease(machines []wire.ReleaseMachine, names []string) []reportedRe
 	having := map[string][]reportedMachine{}
 	for _, m := range machines {
 		for _, has := range m.HasReleases {
-			if has.IsRemoval() || (len(names) > 0 && !slices.Contains(names, has.Name)) {
+			isSelected := len(names) == 0 || slices.Contains(names, has.Name)
+			if has.IsRemoval() || !isSelected {
 				continue
 			}
 			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, ReleaseVersion: has.Version, MachineRef: wire.NewMachineRef(m.ID, m.Name)}

@@ -73,7 +73,10 @@ with the same output and exit codes.`,
 
 func runPromote(ctx context.Context, c *command.Call, o loadedReleases, r *history.Release, version string, opts *promoteOptions) error {
 	typed, err := opts.checkedSelection(ctx, c, o.client)
-	if err := cmp.Or(err, r.CheckExists()); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := r.CheckExists(); err != nil {
 		return err
 	}
 

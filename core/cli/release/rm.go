@@ -1,7 +1,6 @@
 package release
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -73,7 +72,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 
 	sent, err := snapshot.Remove(ctx, r)
 	if err != nil && sent.BatchName != "" && c.WantsJSON() { // the removal is published
-		return cmp.Or(err, c.PrintJSON(newAffectedVersionDoc(sent.Version)))
+		_ = c.PrintJSON(newAffectedVersionDoc(sent.Version)) // err matters more
 	}
 	if err != nil {
 		return err

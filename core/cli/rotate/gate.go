@@ -66,7 +66,8 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 	files := warnOfOutdatedJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
 	req := opts.request(c.Call, wire.MaterialGate)
 	req.SkipsStraggler = func(s wire.RotationStraggler) bool {
-		return (opts.skipAbsent && rotation.IsAbsentMachine(s)) || files.HasJoinToken(s.Machine)
+		isLeftAbsent := opts.skipAbsent && rotation.IsAbsentMachine(s)
+		return isLeftAbsent || files.HasJoinToken(s.Machine)
 	}
 
 	quiet := silenceIfQuiet(c, opts.quiet)

@@ -29,7 +29,9 @@ func warnOfOutdatedJoinFiles(
 
 	files, err := staleimages.FindJoinFiles(ctx, factory.TeamDeps(c, plane, ""), client)
 	// Do not warn if the plane is unreachable or needs a login, because the rotation itself will report that.
-	if f := fault.Of(err); f != nil && f.ExitStatus != fault.Unreachable && f.ExitStatus != fault.NeedPerson && ctx.Err() == nil {
+	f := fault.Of(err)
+	needsWarning := f != nil && f.ExitStatus != fault.Unreachable && f.ExitStatus != fault.NeedPerson
+	if needsWarning && ctx.Err() == nil {
 		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", rotation.DisplayName(kind), err)
 	}
 

@@ -76,7 +76,10 @@ func (l *failureLog) summaryError(err error, machines int) error {
 	}
 
 	exit, wordless := errors.AsType[*command.SilentExit](err)
-	if !wordless || (exit.Status != fault.Partial && len(l.lines) == 0) {
+	if !wordless {
+		return err
+	}
+	if exit.Status != fault.Partial && len(l.lines) == 0 {
 		return err
 	}
 

@@ -45,6 +45,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 		}
 	}
 
+	startsRotation := modes == 0 && len(o.skipMachines) == 0
 	switch {
 	case len(c.Args) > 0 && len(o.skipMachines) == 0:
 		return fault.Usagef("unexpected argument %q: specify machines with --leave", c.Args[0])
@@ -52,7 +53,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 		return fault.Usagef("use only one of --status, --resume and --abort")
 	case modes > 0 && o.toFlagSet:
 		return fault.Usagef("--to cannot be used with --status, --resume or --abort")
-	case modes == 0 && kind != wire.MaterialGate && !o.toFlagSet && len(o.skipMachines) == 0:
+	case startsRotation && kind != wire.MaterialGate && !o.toFlagSet:
 		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", phrase.RotateSubcommand(kind))
 	case len(o.skipMachines) > 0 && (o.statusOnly || o.abort):
 		return fault.Usagef("--leave has no effect with --status or --abort")

@@ -107,8 +107,10 @@ func matchingSessions(all []wire.Session, word string) (found []wire.Session) {
 		case !s.OwnedByCaller, s.HangUpOnDisconnect:
 		case word == "" && !sessionEnded(s):
 			found = append(found, s)
-		case word != "" && s.Name == word && (found == nil || !sessionEnded(s)):
-			found = []wire.Session{s}
+		case word != "" && s.Name == word:
+			if found == nil || !sessionEnded(s) {
+				found = []wire.Session{s}
+			}
 		}
 	}
 

@@ -196,7 +196,8 @@ func (t tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		out.Header.Set("Authorization", "Bearer "+tok.Reveal())
 
 		resp, err := t.RoundTripper.RoundTrip(out)
-		if err != nil || resp.StatusCode != http.StatusUnauthorized || renew || hasBody {
+		mayRetry := !renew && !hasBody
+		if err != nil || resp.StatusCode != http.StatusUnauthorized || !mayRetry {
 			return resp, err
 		}
 		discardResponse(resp)

@@ -36,7 +36,9 @@ func parseReverse(word string) (reverseSpec, error) {
 		s = reverseSpec{remoteListenAddr: listen, localTarget: target}
 	}
 
-	if port, err := strconv.ParseUint(s.localTarget, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.localTarget, "/") {
+	port, portErr := strconv.ParseUint(s.localTarget, 10, 16)
+	isPort := portErr == nil && port != 0
+	if !isPort && !strings.HasPrefix(s.localTarget, "/") {
 		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this workstation")
 	}
 	if colon := strings.LastIndexByte(s.remoteListenAddr, ':'); colon >= 0 && isLocalHost(s.remoteListenAddr[colon+1:]) &&

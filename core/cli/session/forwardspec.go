@@ -34,7 +34,9 @@ func parseForward(word string) (forwardSpec, error) {
 
 	isTarget := func(t string) bool {
 		n, ok := number(t)
-		return t == agentTarget || strings.HasPrefix(t, "/") || strings.HasPrefix(t, "~/") || (ok && n != 0)
+		isPort := ok && n != 0
+		isSocket := strings.HasPrefix(t, "/") || strings.HasPrefix(t, "~/")
+		return t == agentTarget || isSocket || isPort
 	}
 	if isTarget(rest) {
 		n, ok := number(rest)

@@ -58,7 +58,8 @@ func logsCommand(via reach.Reach) *command.Command {
 }
 
 func (opts *logsOptions) canRunInMux(c *command.Call) bool {
-	return fanout.NamesOneMachine(c) && !opts.follow && !opts.requestUpload && !opts.showUploaded
+	usesUpload := opts.requestUpload || opts.showUploaded
+	return fanout.NamesOneMachine(c) && !opts.follow && !usesUpload
 }
 
 func (opts *logsOptions) check() error {
@@ -207,7 +208,8 @@ func awaitLogUpload(ctx context.Context, one *fanout.MachineCall, plane *planecl
 	fetch := func(ctx context.Context) (wire.Machine, error) {
 		m, err := plane.Machine(ctx, one.ID)
 		pending := m.Requests.Logs
-		if err != nil || (pending != nil && pending.Equal(asked.Time)) {
+		isUnanswered := pending != nil && pending.Equal(asked.Time)
+		if err != nil || isUnanswered {
 			return m, err
 		}
 

@@ -16,7 +16,8 @@ func (opts *execOptions) canRunInMux(c *command.Call) bool {
 		}
 	}
 	printsJSON := c.JSON || c.JSONLines
-	return fanout.NamesOneMachine(c) && !opts.allocatePTY && !opts.scriptSet && !printsJSON && opts.timeout == 0 && !opts.sessionName.set
+	hasSessionOptions := opts.allocatePTY || opts.scriptSet || opts.timeout != 0 || opts.sessionName.set
+	return fanout.NamesOneMachine(c) && !hasSessionOptions && !printsJSON
 }
 
 // routeOutputViaMuxClient lets the client of the mux count every byte of the session's output, including the missing ones. The

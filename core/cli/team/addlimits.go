@@ -159,8 +159,10 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 // updatePlaneAccess updates the member's role and limits at the plane to match the member list, if the member already has a
 // login.
 func (opts *addOptions) updatePlaneAccess(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
-	demote := (opts.AdminSet && !opts.Admin) || change.RestrictsFullKey()
-	if !p.Team().Mode().IsUpgraded() || (opts.invitePath != "" && !demote) { // the invitation does the rest
+	revokesAdmin := opts.AdminSet && !opts.Admin
+	demote := revokesAdmin || change.RestrictsFullKey()
+	invitationDoesTheRest := opts.invitePath != "" && !demote
+	if !p.Team().Mode().IsUpgraded() || invitationDoesTheRest {
 		return nil
 	}
 	_, client, err := c.Factory.ConnectPlane()

@@ -176,7 +176,10 @@ func (r keyRestriction) allowsOrder(o wire.OrderRecord, records *batch.TeamRecor
 		if !slices.Contains(r.restrictedFingerprints, key.Fingerprint) || !key.IsValidOnMachine(audienceKey.Value) {
 			return false
 		}
-		return records.KeyMayRunCommand(o, key.Signer) || (isOfUsableVersion && key.MayPublish(o.Release.Name))
+		if records.KeyMayRunCommand(o, key.Signer) {
+			return true
+		}
+		return isOfUsableVersion && key.MayPublish(o.Release.Name)
 	})
 }
 

@@ -19,7 +19,10 @@ import (
 // machines.
 func QueueListsForNewMachines(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
 	inForce, err := p.MemberLists().DeliverableToMachines()
-	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.CurrentList.UpgradesLegacyDigest == "" && len(inForce.AcceptedAdditions) == 0) {
+	if inForce == nil {
+		return err
+	}
+	if len(inForce.Lists()) == 1 && inForce.CurrentList.UpgradesLegacyDigest == "" && len(inForce.AcceptedAdditions) == 0 {
 		return err // the team has only its first member list, which every bundle contains
 	}
 

@@ -94,7 +94,8 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 	}
 
-	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
+	hasTeamDepot := v != nil && v.Settings != nil && v.Settings.Depot != nil
+	if opts.keepMachines && hasTeamDepot {
 		if err := c.Factory.Dirs.SaveDepot(v.Settings.Depot.Location()); err != nil {
 			return err
 		}
@@ -149,7 +150,8 @@ func dirToForget(c *factory.Call, typed string) (string, error) {
 	if err == nil {
 		choice, err = p.Membership().Settings()
 	}
-	if errors.Is(err, localstate.ErrNoPlane) || (err == nil && choice.Dir == "") {
+	hasNoTeam := err == nil && choice.Dir == ""
+	if errors.Is(err, localstate.ErrNoPlane) || hasNoTeam {
 		return "", fault.New(fault.NotFound, "no_team", "no team is selected on this workstation").
 			WithSteps(remedy.Remove("if you selected one with FLEET_TEAM, run", "team", "forget", "DIR").
 				Destroying("this workstation's record of the team").WithPlaceholder())

@@ -48,7 +48,7 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 	}
 
 	agree := func(mutual bool) error {
-		if mutual && !opts.Yes && (!c.Interactive() || c.WantsJSON()) {
+		if mutual && !opts.Yes && !c.CanPrompt() {
 			return fault.New(fault.Refused, "not_confirmed", "two administrators removed each other, so you must confirm the merge").
 				WithSteps(
 					remedy.Fix(team.MutualRemovalAdvice),

@@ -241,8 +241,11 @@ func (r *removal) pollStaleAccess(ctx context.Context, find func() (team.StaleAc
 		if r.StolenAt.IsZero() { // otherwise the list can also have removed the users whom a thief had added
 			staleAccess.FormerKeys = slices.DeleteFunc(staleAccess.FormerKeys, func(key team.LingeringKey) bool { return key.Person != r.MemberName })
 		}
-		if err != nil || !r.expectsSignerReport(staleAccess) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
+		if err != nil || !r.expectsSignerReport(staleAccess) {
 			return staleAccess, err
+		}
+		if time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
+			return staleAccess, nil
 		}
 	}
 }

@@ -66,7 +66,8 @@ func (w *authoredWork) findOrders(ctx context.Context, client *batchcmd.Client, 
 		records.FillSignerAndCommand(ctx, orders)
 		for _, o := range orders {
 			author := records.AuthorFingerprint(o)
-			isTheirs := slices.Contains(keys, author) || (author == "" && slices.Contains(persons, o.Submitter))
+			mayBeTheirs := author == "" && slices.Contains(persons, o.Submitter)
+			isTheirs := slices.Contains(keys, author) || mayBeTheirs
 			switch {
 			case isTheirs && state == wire.OrderWaiting:
 				w.waitingOrders = append(w.waitingOrders, o)
@@ -168,8 +169,8 @@ func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Cal
 	}
 
 	keep := r.adoptGoodReleases
-	canAsk := c.Interactive() && !c.WantsJSON()
-	if len(good) > 0 && !r.adoptGoodReleasesSet && !r.Distrust && canAsk {
+	isUndecided := !r.adoptGoodReleasesSet && !r.Distrust
+	if len(good) > 0 && isUndecided && c.CanPrompt() {
 		if keep, err = c.Confirm(ctx, "Keep "+strings.Join(good, ", ")+", with you as the author (yes/no)? "); err != nil {
 			return err
 		}

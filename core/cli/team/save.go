@@ -1,7 +1,6 @@
 package team
 
 import (
-	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
@@ -53,7 +52,10 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 
 	if opts.discard {
 		changes, readErr := p.TeamChangeQueue().All()
-		err = cmp.Or(readErr, p.TeamChangeQueue().Remove(changes...))
+		err = p.TeamChangeQueue().Remove(changes...)
+		if readErr != nil {
+			err = readErr
+		}
 	} else {
 		err = opts.save(ctx, c, p)
 	}

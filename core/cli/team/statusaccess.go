@@ -109,11 +109,12 @@ func printAccessMismatches(out *command.Text, a team.Access) {
 			a.HolderName, command.Quote(nameset.FoldIntoRanges(a.OlderAgentMachines)...))
 	}
 
+	hasLimitedKey := a.Role == team.RoleLimited || a.Role == team.RoleViewer
 	switch {
 	case a.PlaneRole == "":
 	case a.Role == team.RoleAdmin && a.PlaneRole != wire.RoleOwner:
 		out.Printf("%s cannot finish a removal at the plane; as an owner, run: fleet person role %s owner\n", a.HolderName, command.Quote(a.PlanePerson))
-	case (a.Role == team.RoleLimited || a.Role == team.RoleViewer) && a.PlaneRole != wire.RoleLimited:
+	case hasLimitedKey && a.PlaneRole != wire.RoleLimited:
 		out.Printf("%s's key is limited, but its login is not; in an upgraded team, run: %s\n", a.HolderName, team.InviteCommand(a.HolderName))
 	}
 }

@@ -63,7 +63,10 @@ func (t *theftRun) revoke(ctx context.Context) error {
 
 // worse returns the first real failure, or else the first wait.
 func worse(first, second error) error {
-	if first == nil || (isWaiting(first) && second != nil && !isWaiting(second)) {
+	if first == nil {
+		return second
+	}
+	if isWaiting(first) && second != nil && !isWaiting(second) {
 		return second
 	}
 	return first
@@ -274,7 +277,9 @@ func (t *theftRun) secureServer(ctx context.Context) error {
 
 func (t *theftRun) closeServerLogins(ctx context.Context) (err error) {
 	for _, theft := range t.openThefts() {
-		err = cmp.Or(err, t.removeLogins(ctx, theft))
+		if removeErr := t.removeLogins(ctx, theft); err == nil {
+			err = removeErr
+		}
 	}
 	return err
 }

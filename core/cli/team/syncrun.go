@@ -115,7 +115,10 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 // the depot yet.
 func (s *syncRun) withholdsUnuploadedChange() bool {
 	all, _ := s.plane.MemberLists().InForce() // newRun has reported the error
-	return all != nil && (all.CurrentList.Digest != s.ListChain.CurrentList.Digest || len(all.Keys) != len(s.ListChain.Keys))
+	if all == nil {
+		return false
+	}
+	return all.CurrentList.Digest != s.ListChain.CurrentList.Digest || len(all.Keys) != len(s.ListChain.Keys)
 }
 
 // warnOfPendingUpload explains what it means for machines and colleagues that a change has not reached the depot yet.
@@ -413,7 +416,10 @@ func (s *syncRun) removeFormerKeys(ctx context.Context, link localstate.Link) er
 	}
 
 	const what = "for the team's member list, so fleet only added the members with full access and removed the former keys"
-	return cmp.Or(addErr, agentmaint.AgentTooOld(link, what))
+	if addErr != nil {
+		return addErr
+	}
+	return agentmaint.AgentTooOld(link, what)
 }
 
 const maxArgBytes = 64 << 10 // Linux limits one argument to 128 KiB

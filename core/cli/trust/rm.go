@@ -1,7 +1,6 @@
 package trust
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -67,8 +66,11 @@ func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.ServerI
 	p, planeErr := e.Call.Factory.Plane() // this also brings the team's pins up to date
 	own, ownErr := e.HostKeyPins.OwnPins(hostKeyID)
 	shared, sharedErr := e.HostKeyPins.TeamPins(hostKeyID)
-	if err := cmp.Or(ownErr, sharedErr); err != nil {
-		return err
+	if ownErr != nil {
+		return ownErr
+	}
+	if sharedErr != nil {
+		return sharedErr
 	}
 
 	if len(own) > 0 || len(shared) == 0 {

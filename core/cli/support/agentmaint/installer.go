@@ -57,7 +57,9 @@ func (in *Installer) RunOnMachine(ctx context.Context, one *fanout.MachineCall, 
 
 	doc, err := change(ctx, &own, *one.Link)
 	hasBegun := doc != nil && len(doc.Steps) > 1
-	if f := fault.Of(err); f != nil && in.fallsBackToOrder && f.ExitStatus == fault.Unreachable && hasBegun {
+	f := fault.Of(err)
+	lostConnection := hasBegun && f != nil && f.ExitStatus == fault.Unreachable
+	if lostConnection && in.fallsBackToOrder {
 		// The connection worked at first, so the change may have happened.
 		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
 			WithHint("no order was queued, because the machine was reachable over SSH; fleet show %s prints its state", command.Quote(one.DisplayName()))

@@ -202,7 +202,10 @@ func CopyInBackground(ctx context.Context, c *factory.Call, p *localstate.Plane,
 
 // CopyIfNew copies the backup that the overview describes, unless this workstation has it.
 func (k *Keeper) CopyIfNew(ctx context.Context, server *wire.BackupState) {
-	if k.mayCopy() && server != nil && server.At != nil && (server.TakenBeforeRotation || !k.Dir.HasBackupAt(server.At)) {
+	if !k.mayCopy() || server == nil || server.At == nil {
+		return
+	}
+	if server.TakenBeforeRotation || !k.Dir.HasBackupAt(server.At) {
 		k.copyBriefly(ctx)
 	}
 }

@@ -24,7 +24,10 @@ func ReportOptOut(ctx context.Context, c *factory.Call, p *localstate.Plane, cli
 	if isContradicted {
 		server.Uncopied = false
 	}
-	if !isReportable || (optedOut == p.BackupCopy().OptedOut && !isContradicted) {
+	if !isReportable {
+		return
+	}
+	if optedOut == p.BackupCopy().OptedOut && !isContradicted {
 		return
 	}
 

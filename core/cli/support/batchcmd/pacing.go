@@ -32,7 +32,8 @@ func (o *PacingOptions) Flags() command.Flags {
 
 // Check returns an error for a value that is out of range.
 func (o *PacingOptions) Check() error {
-	if o.canary.N < 0 || o.maxFailed < 0 || (o.parallelOnCommandLine && o.parallel.N < 1) {
+	isParallelInvalid := o.parallelOnCommandLine && o.parallel.N < 1
+	if o.canary.N < 0 || o.maxFailed < 0 || isParallelInvalid {
 		return fault.Usagef("--parallel must be at least 1, and --canary and --max-failed at least 0")
 	}
 	return nil

@@ -57,7 +57,8 @@ func PollUntil(
 // stateTimeoutError returns the error for a machine that did not reach the wanted state in time.
 func stateTimeoutError(m wire.Machine, want string, limit time.Duration) error {
 	name := phrase.MachineNameOrID(m.Name, m.ID)
-	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
+	needsAgent := want == wire.Ready || want == wire.Present
+	if m.Lifecycle.State == wire.LifecycleStopped && needsAgent {
 		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s",
 			limit, name, want, phrase.Sanitize(phrase.DescribeLifecycle(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))

@@ -106,7 +106,8 @@ func relabelReplacedMachines(ctx context.Context, plane *localstate.Plane, clien
 // relabelDeletedPredecessors keeps the releases of deleted machines with the machine that has taken their place, whose
 // entry before the rename is "former". A machine that chose its own name has taken nobody's place.
 func relabelDeletedPredecessors(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
-	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasSelfChosenName() {
+	losesGivenName := former.Name != "" && former.Name != name && !former.HasSelfChosenName()
+	if !plane.Team().Mode().HasChain() || !losesGivenName {
 		return nil
 	}
 

@@ -15,7 +15,10 @@ import (
 
 // needsLogin also looks at the causes of an error, because a name cannot be resolved without the plane.
 func needsLogin(err error) bool {
-	return err != nil && (fault.CodeOf(err) == wire.CodeLoginRequired || needsLogin(errors.Unwrap(err)))
+	if err == nil {
+		return false
+	}
+	return fault.CodeOf(err) == wire.CodeLoginRequired || needsLogin(errors.Unwrap(err))
 }
 
 // shouldOfferLogin reports whether a new login would fix an error, and a person can agree to it.

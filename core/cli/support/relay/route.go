@@ -48,7 +48,8 @@ func chooseRoute(s routeInputs) route {
 // isAttended reports whether someone is typing a command that needs only a few relays. Such a command also relays
 // after SSH rejects a team member's login.
 func (s routeInputs) isAttended() bool {
-	return s.interactive && (!s.inSelection || s.isSmallSelection)
+	needsFewRelays := !s.inSelection || s.isSmallSelection
+	return s.interactive && needsFewRelays
 }
 
 // routeInputsFor describes the command and one of its machines.

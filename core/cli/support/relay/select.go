@@ -26,7 +26,8 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	m.defersConnecting = selection.PrintsList() || selection.DryRun
 	machines, err := selection.ResolveMachines(ctx, c, m.findWithLogin)
 	needsPlane := err != nil || slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil })
-	if selection.LoginExpired && needsPlane && canOfferLogin(c) && confirmLogin(ctx, c.Call) {
+	needsLoginNow := selection.LoginExpired && needsPlane
+	if needsLoginNow && canOfferLogin(c) && confirmLogin(ctx, c.Call) {
 		if err = c.Factory.RenewLogin(); err == nil {
 			machines, err = selection.ResolveMachines(ctx, c, m.findWithLogin)
 		}

@@ -52,7 +52,8 @@ func YesFlag(yes *bool) command.Flag {
 // ShowSyncPlan is ShowPlan for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
 func ShowSyncPlan(c *command.Call, plan *planner.Preview, dryRun bool) {
 	changes := plan.HasAction(planner.ActionInstall, planner.ActionRenewCheck, planner.ActionLeave, planner.ActionCancelOrder)
-	if !c.WantsJSON() && (changes || (dryRun && plan.HasAction(planner.ActionSkip))) {
+	showsSkips := dryRun && plan.HasAction(planner.ActionSkip)
+	if hasNews := changes || showsSkips; hasNews && !c.WantsJSON() {
 		c.Notef("plan for %s:", plan.Version.Name)
 		showChanges(c, plan)
 	}

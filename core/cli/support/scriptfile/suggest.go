@@ -49,7 +49,8 @@ func mayBeMissingScript(err error) bool {
 // machines have too.
 func isLocalScript(c *command.Call, word string) bool {
 	home := c.Getenv("HOME")
-	if filepath.IsAbs(word) && (home == "" || !strings.HasPrefix(word, home+"/")) {
+	isInHome := home != "" && strings.HasPrefix(word, home+"/")
+	if filepath.IsAbs(word) && !isInHome {
 		return false
 	}
 

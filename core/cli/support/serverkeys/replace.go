@@ -53,8 +53,11 @@ func (s *Server) ReplaceKeys(ctx context.Context, r *team.Incident) error {
 
 // nextStep also returns the IDs of the machines that are not online.
 func (s *Server) nextStep(ctx context.Context, r *team.Incident) (step planehost.KeyStep, absent []string, err error) {
-	if s.Keys, err = s.InspectKeys(ctx, s.planed); err != nil || s.Refusal() != nil {
-		return "", nil, cmp.Or(err, s.Refusal())
+	if s.Keys, err = s.InspectKeys(ctx, s.planed); err != nil {
+		return "", nil, err
+	}
+	if err := s.Refusal(); err != nil {
+		return "", nil, err
 	}
 
 	err = teamautosave.WithCurrentState(s.env.Call.Call, func(c *factory.Call) error {
@@ -189,7 +192,8 @@ func (s *Server) writeInvitations(ctx context.Context, r *team.Incident) error {
 		me, _ := p.Team().KeyHolder(p.Login().KeyFingerprint())
 		for _, member := range p.Team().People {
 			file := filepath.Join(dir, member.Name+".invite")
-			if localstate.Exists(file) || (me != nil && me.Name == member.Name) {
+			isMe := me != nil && me.Name == member.Name
+			if localstate.Exists(file) || isMe {
 				continue
 			}
 			if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -223,7 +223,11 @@ func (s *Server) Save(ctx context.Context, r *team.Incident) error {
 	beginsReplacement := s.planned == r
 	err = s.SaveKeyRecord(ctx, s.planed, record, beginsReplacement)
 	if !beginsReplacement {
-		return cmp.Or(err, r.Save(s.stateDir, s.PlaneURL))
+		localErr := r.Save(s.stateDir, s.PlaneURL)
+		if err != nil {
+			return err
+		}
+		return localErr
 	}
 	if err != nil {
 		return err

@@ -142,7 +142,8 @@ func (t *Grid) columnWidths(limit int) []int {
 	for total > limit {
 		widest := -1
 		for _, i := range t.TruncatableColumns {
-			if widths[i] > len(t.Header[i]) && (widest < 0 || widths[i] > widths[widest]) {
+			isWidest := widest < 0 || widths[i] > widths[widest]
+			if widths[i] > len(t.Header[i]) && isWidest {
 				widest = i
 			}
 		}

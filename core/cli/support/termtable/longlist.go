@@ -58,7 +58,8 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 		l.unprinted = append(l.unprinted, *row)
 		l.unprintedBytes += memory
 	}
-	if err == nil && (len(l.unprinted) == maxBufferedRows || l.unprintedBytes >= MaxBufferedBytes || l.pendingJSON.Len() >= 60<<10) {
+	isFull := len(l.unprinted) == maxBufferedRows || l.unprintedBytes >= MaxBufferedBytes || l.pendingJSON.Len() >= 60<<10
+	if err == nil && isFull {
 		l.printsInBatches = true
 		err = l.flush()
 	}

@@ -14,7 +14,8 @@ import (
 func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) {
 	own := m.Order
 	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsEarlierPaused)
-	if s.json || s.Report.IsQuiet() || !isBehind || !s.markNoteIfNew("batch ahead") {
+	printsNotes := !s.json && !s.Report.IsQuiet()
+	if !printsNotes || !isBehind || !s.markNoteIfNew("batch ahead") {
 		return
 	}
 

@@ -130,7 +130,10 @@ func (l *SSHAccess) outputNeedsSSH(one *fanout.MachineCall) bool {
 
 // checkLoginWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
 func (l *SSHAccess) checkLoginWorthTrying(one *fanout.MachineCall) error {
-	if one.Link == nil || (l.outputNeedsSSH(one) && !one.Link.UsesSudo()) { // each failed sudo can send mail to root
+	if one.Link == nil {
+		return nil
+	}
+	if l.outputNeedsSSH(one) && !one.Link.UsesSudo() { // each failed sudo can send mail to root
 		return nil
 	}
 

@@ -124,7 +124,10 @@ func refusalHints(o wire.OrderRecord) []remedy.Step {
 // awaitsResult reports whether an order has no result to report yet. A successful order stays open while the plane still
 // awaits something from its machine, such as a check-in after a reboot.
 func awaitsResult(o wire.OrderRecord) bool {
-	return !wire.IsEndedOrderState(o.State) || (o.Succeeded() && o.Awaits != "")
+	if !wire.IsEndedOrderState(o.State) {
+		return true
+	}
+	return o.Succeeded() && o.Awaits != ""
 }
 
 // IsStalled reports whether an unfinished order is unlikely to proceed soon: its machine is absent, blocked or silent,
