@@ -9,15 +9,9 @@ import (
 	"io/fs"
 	"os"
 	"time"
-
-	"fleet.example/fleet/core/protocol/wire"
 )
 
 const maxReads = 4 // of a file that changes meanwhile
-
-// snapshotCommand copies a busy database in one transaction, whereas .backup starts over after each write. VACUUM INTO refuses an
-// existing file, and the timeout outlasts a writer's lock.
-const snapshotCommand = `rm -f COPY && sqlite3 FILE '.timeout 60000' "VACUUM INTO 'COPY'"`
 
 var (
 	errBusy = errors.New("it keeps changing while it is read; instead, fetch a snapshot that the order's command makes, as with: " +
@@ -57,45 +51,6 @@ func (p *Packer) rewind(offset int64) error {
 	}
 	p.written.count = offset
 	return p.Rewind(offset)
-}
-
-func (p *Packer) addWithCompanions(f source, mayCut bool) error {
-	group := append([]source{f}, p.companionsOf(f)...)
-	if len(group) == 1 && p.Held == nil {
-		return p.addFile(f, mayCut)
-	}
-
-	before, _ := p.stat(f.path)
-	isHeld := func(name string, info fs.FileInfo) bool {
-		return p.Held != nil && info != nil && p.Held.Has(wire.HeldFileOf(name, info))
-	}
-	hasChanged := !isHeld(f.name, before)
-
-	for _, member := range group {
-		if !hasChanged { // otherwise the receiver keeps only the companions that the archive mentions
-			if info, _ := p.stat(member.path); isHeld(member.name, info) {
-				continue
-			}
-		}
-		whole := p.wholeFiles
-		err := p.addFile(member, mayCut)
-		if err == errPostponed && p.postponed == nil {
-			p.postponed = &f
-		}
-		mayContinue := err == errPostponed && mayCut
-		if err != nil && !mayContinue {
-			return err
-		} else if p.wholeFiles == whole { // a companion waits if its database does
-			break
-		}
-	}
-
-	if len(group) > 1 && before != nil {
-		if now, err := p.stat(f.path); err != nil || !isSameState(before, now) {
-			return errBusy
-		}
-	}
-	return nil
 }
 
 func isSameState(a, b fs.FileInfo) bool {

@@ -9,7 +9,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
+
+// This file has the rules for SQLite, for both ends of an archive: a database never lies beside a companion from another of its states.
+
+// snapshotCommand copies a busy database in one transaction, whereas .backup starts over after each write. VACUUM INTO refuses an
+// existing file, and the timeout outlasts a writer's lock.
+const snapshotCommand = `rm -f COPY && sqlite3 FILE '.timeout 60000' "VACUUM INTO 'COPY'"`
 
 // CompanionSuffixes end the names of the files that belong to an SQLite database. Beside another state of it, they destroy rows.
 var CompanionSuffixes = []string{"-journal", "-wal", "-shm"}
@@ -39,6 +47,40 @@ func IsSQLite(open func(path string) (*os.File, error), paths ...string) bool {
 		head, _ := io.ReadAll(io.LimitReader(file, int64(len(sqliteMagics[0]))))
 		return slices.ContainsFunc(sqliteMagics, func(magic string) bool { return strings.HasPrefix(string(head), magic) })
 	})
+}
+
+// LogsOf returns the companions whose first bytes identify a database, even an encrypted one.
+func LogsOf(database string) []string { return []string{database + "-wal", database + "-journal"} }
+
+// TravelsWithCompanions reports whether the author sends a changed database with all of its companions, and none of them if it
+// leaves the database out.
+func (c Change) TravelsWithCompanions() bool {
+	isInDirectory := strings.Contains(string(c.Name), "/")
+	return c.IsExact && (isInDirectory || c.IsNamedDatabase)
+}
+
+// Receipt is what the receiver of an archive knows when it saves one of its files.
+type Receipt struct {
+	IsLate       bool // a newer archive was already saved
+	IsIncomplete bool // the archive leaves files out
+}
+
+// WaitsForDatabase reports whether a companion must stay away from the receiver's copy of its database, which may be from another
+// state. isSent and isPlaced say whether the archive contains the database, and whether that now has its name.
+func (c Change) WaitsForDatabase(r Receipt, isSent, isPlaced bool) bool {
+	if isPlaced || DatabaseOf(string(c.Name)) == "" {
+		return false
+	}
+
+	mayBeLeftOut := r.IsIncomplete && !c.TravelsWithCompanions() // an older agent can leave a database out without a word
+	return isSent || r.IsLate || mayBeLeftOut
+}
+
+// DisplacesCompanions reports whether the receiver must take a database's companions away before it saves the database. The archive
+// brings back those that still belong to it.
+func (c Change) DisplacesCompanions(r Receipt, hasSameContent bool) bool {
+	namesAllCompanions := c.TravelsWithCompanions() && !r.IsLate
+	return namesAllCompanions || !hasSameContent
 }
 
 // sibling returns the file whose name differs from f's only in its end, if it is to be packed.
@@ -77,6 +119,46 @@ func (p *Packer) companionsOf(f source) (companions []source) {
 		}
 	}
 	return companions
+}
+
+// addWithCompanions packs a file and its companions. It returns errBusy if the database changed meanwhile.
+func (p *Packer) addWithCompanions(f source, mayCut bool) error {
+	group := append([]source{f}, p.companionsOf(f)...)
+	if len(group) == 1 && p.Held == nil {
+		return p.addFile(f, mayCut)
+	}
+
+	before, _ := p.stat(f.path)
+	isHeld := func(name string, info fs.FileInfo) bool {
+		return p.Held != nil && info != nil && p.Held.Has(wire.HeldFileOf(name, info))
+	}
+	hasChanged := !isHeld(f.name, before)
+
+	for _, member := range group {
+		if !hasChanged { // otherwise the receiver keeps only the companions that the archive mentions
+			if info, _ := p.stat(member.path); isHeld(member.name, info) {
+				continue
+			}
+		}
+		whole := p.wholeFiles
+		err := p.addFile(member, mayCut)
+		if err == errPostponed && p.postponed == nil {
+			p.postponed = &f
+		}
+		mayContinue := err == errPostponed && mayCut
+		if err != nil && !mayContinue {
+			return err
+		} else if p.wholeFiles == whole { // a companion waits if its database does
+			break
+		}
+	}
+
+	if len(group) > 1 && before != nil {
+		if now, err := p.stat(f.path); err != nil || !isSameState(before, now) {
+			return errBusy
+		}
+	}
+	return nil
 }
 
 // addNamedFile packs a regular file that was added by itself. If it is an SQLite database, it brings its companions.
@@ -118,7 +200,7 @@ func (p *Packer) locateDatabase(path, name string) (database string, found bool)
 	if !isRegular(path) {
 		database, _ = filepath.EvalSymlinks(path) // after a failure, no file below exists
 	}
-	candidates := slices.DeleteFunc([]string{database, database + "-wal", database + "-journal"}, func(c string) bool { return !isRegular(c) })
+	candidates := slices.DeleteFunc(append([]string{database}, LogsOf(database)...), func(c string) bool { return !isRegular(c) })
 	return database, database != "" && IsSQLite(p.open, candidates...)
 }
 

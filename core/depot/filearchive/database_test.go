@@ -104,3 +104,43 @@ func TestSnapshotCommandCanBeRepeated(t *testing.T) {
 		t.Errorf("got %q, %v; want two rows", out, err)
 	}
 }
+
+func TestCompanionWaitsForDatabase(t *testing.T) {
+	for _, test := range []struct {
+		name, file                      string
+		receipt                         Receipt
+		isExact, isSent, isPlaced, want bool
+	}{
+		{name: "unchanged database", file: "d/m.db-wal"},
+		{name: "placed database", file: "d/m.db-wal", receipt: Receipt{IsLate: true}, isSent: true, isPlaced: true},
+		{name: "unplaced database", file: "d/m.db-wal", isSent: true, want: true},
+		{name: "late archive", file: "d/m.db-wal", receipt: Receipt{IsLate: true}, want: true},
+		{name: "incomplete archive", file: "d/m.db-wal", receipt: Receipt{IsIncomplete: true}, isExact: true},
+		{name: "incomplete archive of an older agent", file: "d/m.db-wal", receipt: Receipt{IsIncomplete: true}, want: true},
+		{name: "not a companion", file: "d/m.db", receipt: Receipt{IsLate: true}},
+	} {
+		var change Change
+		change.Name, change.IsExact = wire.Exact(test.file), test.isExact
+		if got := change.WaitsForDatabase(test.receipt, test.isSent, test.isPlaced); got != test.want {
+			t.Errorf("%s: got %v", test.name, got)
+		}
+	}
+}
+
+func TestDatabaseDisplacesCompanions(t *testing.T) {
+	for _, test := range []struct {
+		name                                  string
+		isExact, isLate, hasSameContent, want bool
+	}{
+		{name: "changed", want: true},
+		{name: "unchanged, with all its companions", isExact: true, hasSameContent: true, want: true},
+		{name: "unchanged, from an older agent", hasSameContent: true},
+		{name: "unchanged and late", isExact: true, isLate: true, hasSameContent: true},
+	} {
+		var change Change
+		change.Name, change.IsExact = "d/m.db", test.isExact
+		if got := change.DisplacesCompanions(Receipt{IsLate: test.isLate}, test.hasSameContent); got != test.want {
+			t.Errorf("%s: got %v", test.name, got)
+		}
+	}
+}
