@@ -69,4 +69,9 @@
 // The plane refuses to start without the mutual TLS listener while machines depend on it. fleet show reports any use of the
 // bearer token other than a request for a certificate. Switching back to a bearer token issues a new one, and the old one
 // stays revoked. Certificates omit serverAuth so that no machine can act as a server under the plane's CA.
+//
+// # A blocked port
+//
+// If a firewall blocks the mutual TLS port, fleet rotate MACHINE --kind bearer still reaches the machine within 16
+// check-in intervals.
 package certificate

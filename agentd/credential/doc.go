@@ -81,4 +81,9 @@
 //
 // The check-in loop calls only in-memory methods, such as CredentialToPresent, MarkAccepted and MarkRefused, so a slow disk never
 // delays a check-in (R17). Other methods, such as AdvanceRotation, Install and Reload, use the disk or the network.
+//
+// # A machine that boots from a snapshot
+//
+// If you boot a machine from a snapshot taken before its last rotation, it goes absent with credential_behind, or
+// with no stated reason if it missed three or more rotations.
 package credential

@@ -28,4 +28,13 @@
 // To delete a file that has a copy permanently, stop the agent and delete its `.copy` too.
 //
 // The package must know nothing about the plane, and nothing about a file except how to recognize a valid one.
+//
+// # What the user does without a copy
+//
+// If there is no usable copy, or the agent no longer starts, reinstall. If the damaged file is credential,
+// certificate or installation, run fleet delete first.
+//
+// The agent never restores its signers or its journal from a copy, because that could reauthorize a removed key or
+// rerun an order. If the signers are damaged, it accepts the keys that it can still read. Replace them with fleet
+// install HOST --signers FILE.
 package statebackup

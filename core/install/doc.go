@@ -54,4 +54,9 @@
 //     less than 96 MiB free.
 //   - It also fails if the home directory is missing, read-only or noexec. --scope system installs elsewhere.
 //   - --sudo and fleet setup fail if the basic tools are outside /usr/bin and /bin, as on NixOS.
+//
+// # Unusual hosts that work
+//
+//   - fish, tcsh, zsh, mksh or busybox ash; noisy start-up files; a ForceCommand that runs the requested command
+//   - no SFTP, MaxSessions 1, low MaxStartups, only IPv6, hidepid, an account named DOMAIN\name
 package install

@@ -30,4 +30,39 @@
 // user's lock file, or in root's vendors.lock. A team's pin acts as a lock file once the user has agreed to it (see pin.go).
 //
 // The package must know nothing about SSH, the plane or what a plugin is used for.
+//
+// # Rare cases of pinned plugins
+//
+//   - If an administrator pins a lower version: It may replace only the previously pinned version. Other versions
+//     need --downgrade-plugin.
+//   - If the plugin is a transport: A sync replaces your own copy, which keeps working until your next sync, even if
+//     the pin changes or is removed.
+//   - If the pin's administrator leaves: The pin stays, provided that the removing workstation has received it. A
+//     theft reverts it.
+//   - If the depot has lost the builds: An administrator repeats fleet plugin install --team. Backups and fleet depot
+//     use include them.
+//
+// A new pin deletes that plugin's builds that are older than 90 days from the depot, except those that it replaces.
+//
+// # When a machine would lose a plugin, or get an older one
+//
+//   - fleet update, agentd update: It refuses, unless --remove-plugin or --downgrade-plugin names the plugin. It
+//     never removes the active service manager.
+//   - fleet install: It keeps the machine's agent.
+//   - sh fleet-join.sh: It keeps the machine's agent, and fails if the bundle's agent is newer.
+//   - an automatic update: It skips the machine. An automatic update runs only if you have the same plugin builds as
+//     the machine, and a key that signs without a touch.
+//
+// agentd update rejects a colleague's bundle unless their key is in the machine's artifact-signers file. Run sh
+// fleet-join.sh instead, or pass their key with --signed-by.
+//
+// # Limits of an installation
+//
+// fleet plugin install reads up to 1,000 files and directories, with 1 GiB in total. One plugin or archive can have
+// 512 MiB.
+//
+// # Plugins that outlive fleet
+//
+// macOS does not signal a process when its parent dies, so a hung plugin or ProxyCommand can outlive a fleet that
+// receives SIGKILL.
 package plugin

@@ -52,4 +52,9 @@
 //     those with a later member list.
 //   - POST /v1/deletions deletes up to 256 machines by ID, and lists the deleted ones.
 //   - POST /v1/batch-lookup returns up to 4,000 batches by submitter and ID.
+//
+// # Health checks of a load balancer
+//
+// Configure your load balancer's health checks to offer http/1.1 in the TLS handshake (ALPN), as curl does, so that
+// they do not queue behind machines.
 package api

@@ -46,4 +46,14 @@
 //   - `notified-*.json`: the same for each destination of `planed setup --for`. Backups omit them.
 //   - `admin.sock`, `init.lock`, `init.json`: the socket for `planed status` and `planed backup`, a lock, and the
 //     record of an unfinished `planed init`.
+//
+// # Files that options name
+//
+//   - The --gate-token-file: If it is lost, write a new one with planed gate new --version N FILE, using a higher
+//     version. Machines fetch it automatically.
+//   - The --audit-sink file, and its rotated files: If they are lost, a restore cannot reapply later deletions and
+//     locks.
+//
+// A plane without server backups needs copies of these, and of plane.db, plane.json, root.pem, root.key, the
+// intermediate and replica.key. With only an old copy of plane.db, a team can admit its machines again.
 package datadir

@@ -94,4 +94,11 @@
 // Unfinished orders are limited to 2,048 and 128 MiB per machine, 512 MiB per user, and 2 GiB in total.
 //
 // The package must not know HTTP, stores, or what is in an order.
+//
+// # Machines that go down after an order
+//
+// A command can also succeed and then take its machine down. A canary therefore succeeds only if it checks in again
+// at least 15 seconds later. If a shutdown is due within 15 minutes, a machine keeps its slot until it has rebooted.
+//
+// fleet run waits up to ten minutes for these check-ins, and exits with status 8 if one does not arrive.
 package order

@@ -117,4 +117,9 @@
 // intervals plus a minute if the new URL is down.
 //
 // The package must not depend on HTTP, or know what a value is used for.
+//
+// # Leaving a public certificate
+//
+// If the plane has used --tls-cert from the start, run planed ca new-root before you switch away from the public
+// certificate.
 package rotation

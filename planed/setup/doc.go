@@ -51,4 +51,8 @@
 //
 // The package must not link the depot's code. It knows the depot as an administrator does: by its unit, its settings, its
 // file of signers and its certificate.
+//
+// # After SIGKILL or a power cut
+//
+// Run cannot restore the previous programs after SIGKILL or a power cut, so the user runs planed setup again.
 package setup

@@ -37,4 +37,30 @@
 //
 // admit --replace and install --replace name the old machine's plugins that the new one is missing. A rollback
 // restores the previous agent with its plugins, and names those that changed.
+//
+// # Updates of unusual services
+//
+// A system service under a non-root account cannot change or restore its own files. Update it over SSH, with
+// passwordless sudo and the same plugin version on your workstation. If that is interrupted and the agent stays down,
+// run fleet update MACHINE again.
+//
+// After systemctl disable --now, fleet update and fleet rollback change nothing and report stopped. A disabled agent
+// that is still running is updated, and stays disabled. fleet install or a join script enables it again. fleet does
+// not detect launchctl disable.
+//
+// If an update with --overwrite-service-files fails, fleet restores your edits, unless the agent was already down.
+// After a rollback, you may have to copy them from service-backups/ in the agent's data directory.
+//
+// # Routes to the steps
+//
+//   - For SSH, the files come from core/install, and the steps are run by the workstation.
+//   - For an order, the files come from agentmaint.UpdateScript, and the steps are run by the arriving version, or
+//     the installed one for a downgrade or rollback.
+//   - For a join script, the files come from agentd/enroll, and the steps are run by the newer of the arriving and
+//     the installed version.
+//   - For agentd update, the files come from the user, and the steps are run by the installed version.
+//
+// Activation starts a service and awaits its first check-in, and update.go replaces a running version. Each route
+// brings its own credential and signers. The SSH steps stay on the workstation, because root's service files for
+// another account, and the removal of a broken agent, need them there.
 package steps

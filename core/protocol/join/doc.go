@@ -54,4 +54,18 @@
 //
 // A workstation can also learn a machine's signing key from the result of its next order. The order contains a secret that
 // the plane cannot read, and the machine uses it to prove that the key is its own.
+//
+// # A stolen image together with the plane
+//
+// A thief who has a disk image and controls the plane can hide the real machine's request, so the theft goes
+// unnoticed. They can read other copies' serial numbers, public keys and audiences, and keep a new copy from learning
+// of later changes to the member list. They still cannot sign an order, add a signer or change a label.
+//
+// # Rare cases of disk images
+//
+//   - no serial number: Approve the machine by its code.
+//   - the image was booted before copying: A copy generates new keys if it finds different hardware. Approve
+//     indistinguishable copies one at a time.
+//   - its creator left the team: The image remains valid.
+//   - the image is outdated: A copy can still join with an admission on its boot partition.
 package join

@@ -34,4 +34,31 @@
 //	fleet team sync --take-over
 //
 // The package must not know where lists are stored, or how they travel. agentd links it, so it must stay small.
+//
+// # The size of a team
+//
+// The history has limits. fleet team add warns at 75% of one, and fails beyond it. You can always remove or restrict
+// keys.
+//
+// The limits allow roughly 800 Ed25519 or 160 RSA keys, and 700 changes to a team with 30 RSA keys.
+//
+// # No administrator has a key left
+//
+// Only an administrator can continue the chain of member lists, so without one you need a new team. Any full member
+// can create it, because machines already trust their key.
+//
+// First lock any attacker out of the plane (planed recover-owner --lock-others). On the depot's host, replace the
+// signers with that member's key, and remove the old team. If the depot serves other teams, remove only the old
+// team's key and file.
+//
+//	install -m 644 mo.pub /etc/fleet-depot/signers && rm /var/lib/fleet-depot/teams/*
+//
+// That member then creates a new team, using --since to exclude what the attacker signed:
+//
+//	fleet team forget --keep-machines --since 2d
+//	fleet team init ~/new-team
+//	fleet team sync --take-over --exact
+//
+// Re-add colleagues and jobs. Releases and images do not carry over: run fleet release rm for each release, and
+// republish it.
 package teamlist

@@ -33,4 +33,16 @@
 // several machines or --jsonl. So does exec without -t, if its input is redirected or it has --no-input.
 //
 // The package must not know how the session is created, or how its machine is reached.
+//
+// # Reattaching
+//
+// Attaching from a terminal restores the session's transcript: the screen and up to 2,000 lines (512 KiB) of
+// scrollback, with colors but without images or links. A flood of output can reset it.
+//
+// If several windows share a session, the last to type, attach or resize sets its size.
+//
+// # Keys in flight
+//
+// Keys that were sent before fleet noticed the outage, including Ctrl-C, can still arrive for up to a minute, even if
+// you detach.
 package attach

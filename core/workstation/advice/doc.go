@@ -9,4 +9,10 @@
 // pattern. A fix that a machine suggests is shown only as text, attributed to that machine.
 //
 // The package does no I/O: it takes values and returns values.
+//
+// # The advice in JSON
+//
+// fleet overview --json lists the problems in attention, each with a kind and steps. A step's effect is look, mend,
+// accept (end the alert without a fix) or remove (give up what destroys names). fleet help schema fleet.overview/v1
+// lists the fields.
 package advice

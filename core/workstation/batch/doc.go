@@ -30,4 +30,9 @@
 //
 // Outside a team, fleet learns a job's --until date from the machines' reports. It checks the first 100 machines, and 16
 // keys on each.
+//
+// # Who deletes uploads
+//
+// Uploads are deleted early only when fleet runs. Without a team, only the uploading workstation can delete them, so
+// a CI job that discards its home directory should wait for its batch. In a bucket, your lifecycle rule deletes them.
 package batch

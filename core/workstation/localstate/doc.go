@@ -49,4 +49,29 @@
 //   - `artifact-signers`: keys whose artifacts are trusted, besides the one that `make build` links in.
 //   - `artifact-sign`: key that signs artifacts (secret).
 //   - `plugins.lock`: plugins that may run, with their SHA-256.
+//
+// # What a thief can do with these files
+//
+//   - With the upload records, a thief can read and delete the user's --file uploads, but cannot change them or read
+//     output. Cancel those batches.
+//   - With the records of relayed connections, a thief can use those connections while they are open, as the agent's
+//     account, but cannot open new ones. Run the fleet order cancel --running that fleet show prints.
+//   - With depot-key, and a copy of the depot or a machine's audience, a thief can read this workstation's output.
+//     With the team directory, they can read what is encrypted for the team. They cannot reserve depot space or
+//     submit orders. Delete depot-key, and in a team, remove this workstation's SSH key.
+//
+// # If a file is lost
+//
+//   - planes/ID/ (your login, links, machine encryption keys, and records of batches, uploads and relayed
+//     connections): Log in again. fleet team use restores links and keys. Without a team, import a saved fleet host
+//     export, and connect to each machine so that fleet learns its key. A machine from fleet admit that has had no
+//     order yet needs fleet host audience.
+//   - teams/ID/ (the team's files and private keys, and changes not yet uploaded): Confirm the team again, or get a
+//     new invitation.
+//   - pins.json (confirmed host keys): Confirm them again.
+//   - depot.json, depot-key (the depot, and the key that decrypts this workstation's output): Choose the depot again.
+//     Earlier output is unreadable.
+//   - artifact-signers (additional trusted artifact signing keys): fleet artifact trust
+//   - artifact-sign (the artifact signing key of contrib/install.sh): Machines refuse bundles signed with the new
+//     key.
 package localstate

@@ -51,4 +51,16 @@
 // A false claim about an order's release installs nothing. One by an operator, an owner or their token can however
 // delay or replace the real waiting orders, and block fleet release. To recover, remove the token or cancel the false
 // batch, then run fleet release sync --failed.
+//
+// # How to get small patches
+//
+//   - Pass a directory, not a .tgz. A small change alters a compressed file throughout.
+//   - Give a CI key --allow-patches. Otherwise it can build patches only from versions that it uploaded itself.
+//   - Leave room for both versions in your TMPDIR. fleet unpacks the earlier version there.
+//   - Leave 1.25 GiB free on machines. With less, a machine starts to drop its copies. It keeps at most 4 GiB.
+//
+// # The role of a publisher
+//
+// Do not lower a publisher's role at the plane to member. Their new version could not cancel a colleague's waiting
+// orders for the previous one, so a returning machine might install both.
 package release

@@ -74,4 +74,15 @@
 //
 // If no machine takes a renamed machine's old name, a colleague can keep using it over SSH until they run a command
 // that syncs the directory, such as `fleet run`.
+//
+// # When a machine's key is recorded
+//
+// After a restore, a machine gets its ID back only if the team has recorded its key (R57). An install, an order or
+// fleet team save records it. So does fleet, if the depot carries the team's directory and your key is a file that no
+// ssh-agent holds.
+//
+// # A credential that was rotated twice
+//
+// If a machine's credential was rotated twice since the backup that was restored, delete it and add it again: fleet
+// cannot tell it from a copy of its disk.
 package team

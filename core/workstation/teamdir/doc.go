@@ -66,4 +66,13 @@
 //   - The directory in the depot can have 256 MiB and 200,000 files.
 //
 // This package knows nothing about planes, or about where a workstation stores its accepted state.
+//
+// # When a name moves
+//
+// If fleet cannot ask the depot, it asks the plane, and refuses a name that has moved. It uses its stored names,
+// which can be out of date, if:
+//
+//   - neither responds within three seconds, or the depot is unavailable and you are not logged in;
+//   - the team uses git, and you have not pulled;
+//   - your workstation is missing the team's current key, or cannot write its state directory.
 package teamdir

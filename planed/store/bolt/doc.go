@@ -45,4 +45,10 @@
 // # Space for an export
 //
 // The plane also reserves a third of the audit log's size, for a planed audit export to a .gz file on the same disk.
+//
+// # Where the reserves work
+//
+// The plane's and the depot's reserves need Linux, and a file system that preallocates, such as ext4 or XFS. They are
+// unreliable on Btrfs and ZFS. With PostgreSQL, the database's disk has no reserve, but a full disk on the plane's
+// host blocks no change.
 package bolt

@@ -64,4 +64,9 @@
 //
 // An upgrade stops the running plane only if the new version can log in to the database. It cannot test a connection
 // string that is a systemd credential.
+//
+// # Replicas of two releases
+//
+// The first upgraded replica migrates the schema, and replicas on the previous release keep working. A planed that is
+// too old for the schema does not serve.
 package postgres

@@ -77,4 +77,11 @@
 // If a user renames the machine gw, and gives another machine that name, fleet cannot tell which one a release for gw
 // means. Whichever has the release keeps getting updates, but the other does not receive it. The overview prints the
 // commands that settle the question.
+//
+// # Hotfixes and IDs
+//
+// To send a hotfix to a frozen machine, publish to its exact name, not a pattern. If that order expires, rerun the
+// command, because release sync does not renew it. To revert the hotfix, run fleet release back till kiosk-3 --to v1.
+//
+// A name in --except follows the device too. To tie a release to one installation, publish to the machine's ID.
 package planner
