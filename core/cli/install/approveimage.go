@@ -410,7 +410,10 @@ func sleep(ctx context.Context, d time.Duration) {
 // attention.
 func (a *imageApprovalRun) printResult(failure error) error {
 	c := a.admitter.Call
-	err := cmp.Or(failure, a.unapprovedError())
+	err := a.unapprovedError()
+	if failure != nil {
+		err = failure
+	}
 	if c.WantsJSON() {
 		return a.printJSON(err)
 	}

@@ -123,8 +123,8 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 	asked := 0
 	for _, link := range links {
 		report := reports[link.MachineID].TeamReport
-		if asked < maxMachinesQueried && report != nil && report.TeamIdentity == string(f.knownLists.CurrentList.FirstListDigest()) &&
-			f.isMissingList(teamlist.Digest(report.MemberListDigest)) {
+		isOfThisTeam := report != nil && report.TeamIdentity == string(f.knownLists.CurrentList.FirstListDigest())
+		if asked < maxMachinesQueried && isOfThisTeam && f.isMissingList(teamlist.Digest(report.MemberListDigest)) {
 			asked++
 			f.printFetchError(link.MachineName, f.collectUnknownLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
 		}

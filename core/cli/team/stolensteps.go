@@ -1,7 +1,6 @@
 package team
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +32,13 @@ func (t *theftRun) revoke(ctx context.Context) error {
 
 	removal := t.removeFromTeam(ctx)
 	if ctx.Err() != nil || t.isStillMember() {
-		return cmp.Or(removal, ctx.Err(), errors.New("the member list still has the keys"))
+		if removal != nil {
+			return removal
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return errors.New("the member list still has the keys")
 	}
 
 	err := worse(t.stopRunningOrders(ctx), t.retireImages(ctx))
@@ -174,7 +179,12 @@ func (t *theftRun) removeAddedKeys(ctx context.Context, remove func(team.Removal
 			remove(team.RemovalsOf(v, holder.Name, []string{added.Key})[0])
 		}
 		t.record.Theft.AddedKeys[i].IsRemoved = !t.teamHasAny(added.Key)
-		err = cmp.Or(err, failure, t.save(ctx))
+		if err == nil {
+			err = failure
+		}
+		if saveErr := t.save(ctx); err == nil {
+			err = saveErr
+		}
 	}
 	return err
 }

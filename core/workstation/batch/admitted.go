@@ -122,7 +122,8 @@ func (p *Plan) adjustForUnjoined(ctx context.Context) {
 
 		audienceKey, err := p.client.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
-		if notJoined || (err == nil && p.client.isNewRatherThanOld(ctx, po.ID, audienceKey)) {
+		isNew := err == nil && p.client.isNewRatherThanOld(ctx, po.ID, audienceKey)
+		if notJoined || isNew {
 			po.agent = planeclient.AgentSupport{}
 		}
 

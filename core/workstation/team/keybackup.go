@@ -64,9 +64,10 @@ func (m *mirror) reconcileKeyBackup(ctx context.Context, deps Deps) {
 	// Any member can write declinedMark to the depot, so tell the user once if it was not this workstation that turned
 	// the backup off.
 	seen := filepath.Join(filepath.Dir(m.LedgerPath), declineSeenFile)
+	wasDeclinedElsewhere := facts.declinedAtDepot && !facts.declinedLocally
 	if facts.exists {
 		os.Remove(seen)
-	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedLocally && !localstate.Exists(seen) {
+	} else if facts.isEligible && wasDeclinedElsewhere && !localstate.Exists(seen) {
 		deps.Notef("fleet: your key backup was turned off from another workstation; to turn it on: fleet team backup")
 		durable.WriteFile(seen, nil, 0o600) // on an error, the next command just repeats the message
 	}

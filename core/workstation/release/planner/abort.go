@@ -144,7 +144,9 @@ func secondRollbackWarning(r *history.Release, rollback Rollback) string {
 	}
 	all := r.AssignableVersions()
 	for _, m := range r.MachinesOf(rollback.Selection) {
-		if latest := all.Assign(m).LatestSelecting; latest != nil && (latest.AbortsNumber != 0 || latest.IsAborted()) {
+		latest := all.Assign(m).LatestSelecting
+		wasRolledBack := latest != nil && (latest.AbortsNumber != 0 || latest.IsAborted())
+		if wasRolledBack {
 			return fmt.Sprintf("%s was already rolled back to %s; this rolls it back further, to %s", r.Name, rollback.From.Version, rollback.To.Version)
 		}
 	}

@@ -16,7 +16,9 @@ func versionsDecidingMembership(r *history.Release) history.AssignableVersions {
 	if !r.HasNoBlockingGap() || checkReadable(r.AssignableVersions()) != nil {
 		return nil
 	}
-	if floor := r.Revision(r.OldestAssignableNumber()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.TrustFull) {
+	floor := r.Revision(r.OldestAssignableNumber())
+	isTrusted := floor != nil && history.IsGood(floor) && r.TrustOf(floor.Signer) == history.TrustFull
+	if floor != nil && !isTrusted {
 		return r.VersionsAndPromotions() // ignore the floor, because only a current member's good revision may remove machines
 	}
 	return r.AssignableVersions()

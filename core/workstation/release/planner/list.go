@@ -231,7 +231,9 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 			counts[ring] = new(Counts)
 		}
 
-		problem = cmp.Or(problem, r.CheckNoLaterGap(ring))
+		if gapErr := r.CheckNoLaterGap(ring); problem == nil {
+			problem = gapErr
+		}
 		counts[ring].add(m.DisplayState())
 		lacksIt := m.DisplayState() == releasestate.Behind && !m.HasUnknownVersions()
 		isLacked[ring] = isLacked[ring] || lacksIt
@@ -282,7 +284,9 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 
 		isRollingOut := v == r.LatestVersionChange() && v.State == history.Unproven
 		if counts[v] != nil || isRollingOut {
-			problem = cmp.Or(problem, r.CheckNotHeldOrUndecided(v))
+			if holdErr := r.CheckNotHeldOrUndecided(v); problem == nil {
+				problem = holdErr
+			}
 		}
 	}
 

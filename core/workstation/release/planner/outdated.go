@@ -35,7 +35,9 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 		return ForeignEntry
 	case p.ReinstallSelection != nil:
 		return Asked
-	case hasEntry && wasEntryReplaced(p.release, m, o.ReleaseBasis.EachEntryNumber), hasEntry && changesVersion && p.orderHasObsoleteEntry(m, o):
+	case hasEntry && wasEntryReplaced(p.release, m, o.ReleaseBasis.EachEntryNumber):
+		return ReplacedEntry
+	case hasEntry && changesVersion && p.orderHasObsoleteEntry(m, o):
 		return ReplacedEntry
 	case changesVersion && !p.release.IsInitialSetup(m) && p.orderHasOutdatedWindow(m, o, v):
 		return OtherWindow

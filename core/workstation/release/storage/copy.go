@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,7 +153,11 @@ func (c *copyRun) copyAll(ctx context.Context, releases map[string]copyStages, r
 		}
 	}
 
-	return cmp.Or(first, c.copyStages(ctx, records))
+	recordsErr := c.copyStages(ctx, records)
+	if first != nil {
+		return first
+	}
+	return recordsErr
 }
 
 // copyRelease refuses a release that does not fit, because nothing would prune the files of a partial copy.

@@ -26,7 +26,8 @@ const (
 func (o SSHOrDepotOutput) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, order string) error {
 	at, err := o.Links.printOutputFrom(ctx, one, order, 0)
 	hasPhases := false
-	for left := reconnectsAfterEnd; err != nil && !errors.Is(err, ErrNoSession) && left > 0 && o.Links.hasReached(one.ID); {
+	mayReconnect := func() bool { return !errors.Is(err, ErrNoSession) && o.Links.hasReached(one.ID) }
+	for left := reconnectsAfterEnd; err != nil && left > 0 && mayReconnect(); {
 		record, unknown := o.Plane.Order(ctx, one.ID, order)
 		hasPhases = hasPhases || record.Phase != ""
 		if !hasPhases || record.Silent {
