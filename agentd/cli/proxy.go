@@ -38,8 +38,14 @@ func proxyCommand() *command.Command {
 }
 
 func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
+	return printProxy(c, d, nil)
+}
+
+// printProxy prints the stored setting. "changed" is nil unless the command has set it.
+func printProxy(c *command.Call, d agentpath.Dirs, changed *bool) error {
 	s, err := proxy.Load(d.Data)
 	doc := proxyDoc(s, d)
+	doc.Changed = changed
 
 	next, nextErr := proxy.LoadFallback(d.Data)
 	if next != nil {
@@ -73,6 +79,7 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 		return err
 	}
 
+	before := proxy.StoredDigest(d.Data)
 	plan := planProxy(ctx, c, d, choice)
 	plan.clearsStoredNext = c.Getenv(proxy.InstallingEnvVar) == ""
 	if opts.storeAsNext {
@@ -84,7 +91,7 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 		return err
 	}
 
-	return showProxy(ctx, c, d)
+	return printProxy(c, d, new(proxy.StoredDigest(d.Data) != before))
 }
 
 func detectAndStoreProxy(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

@@ -28,13 +28,20 @@ var topics = []command.Topic{
   9  refused or blocked
 130  interrupted
 
-fleet exec, shell, attach, order wait and order submit --wait return the remote command's exit
-code, or 128 plus the signal number if a signal killed it. Like ssh, they return 255 for their
-own failures. Usage errors still return 2.
+If a remote command exits with N, other than 0, fleet returns:
 
-fleet run, and order wait for a batch, return 3 if some machines failed, and 8 if none failed
-but some are still waiting. If there is only one machine and it ran the command, fleet run
-returns the command's exit code, except that 8 becomes 3. See also fleet help strict.
+                                  text   --jsonl   --json   --strict with JSON
+  exec, one machine by name       N      N         3        3
+  exec, a selector or a list      3      3         3        3
+  run, one machine                N      N         N        3
+  run, several machines           3      3         3        3
+
+N is 128 plus the signal number if a signal killed the command. fleet run turns 8 into 3, and
+with --strict it treats any selector as several machines. In JSON, each result's "exit" has N.
+
+fleet shell, attach, order wait and order submit --wait also return N. Like ssh, they and exec
+return 255 for their own failures. Usage errors still return 2. fleet run, and order wait for a
+batch, return 3 if some machines failed, and 8 if none failed but some are still waiting.
 
 With --json or --jsonl, an error is one fleet.error/v1 document on standard error. It
 contains the exit code, and a code that fleet help code explains.`},
@@ -115,7 +122,8 @@ on which it may still be running. The exit
 code is 3 if some machines failed. With --jsonl, each result is printed on one line as soon as
 it is available:
 {"machine","name","ok","exit","error","document"}. "document" is what --json prints for one
-machine. The last line is {"schema":"fleet.summary/v1","ok":N,"failed":N}, with "not_begun" if
+machine. Commands that converge on a state, such as label and drain, add "changed".
+The last line is {"schema":"fleet.summary/v1","ok":N,"failed":N}, with "not_begun" if
 that is not 0. --json prints one fleet.results/v1 document, sorted by name.
 
 exec, run and logs prefix each line of output with the machine's name. With --group, exec, run

@@ -27,6 +27,16 @@ func (e *Env) RunAgentd(ctx context.Context, l sshlink.Link, in []byte, args ...
 	return e.runAgentdScript(ctx, l, open, `exec "$data/current/agentd" "$@" --data "$data"`, in, args)
 }
 
+// RunAgentdOnSigners is like RunAgentd, but reports whether the command changed the machine's signers.
+func (e *Env) RunAgentdOnSigners(ctx context.Context, l sshlink.Link, in []byte, args ...string) (changed bool, _ error) {
+	const script = `list() { "$data/current/agentd" signers ls --json --data "$data" </dev/null 2>/dev/null || true; }
+before=$(list)
+"$data/current/agentd" "$@" --data "$data" >/dev/null || exit
+[ "$before" = "$(list)" ] || echo changed`
+	out, err := e.runAgentdScript(ctx, l, openToChange, script, in, args)
+	return len(out) > 0, err
+}
+
 // ListSigners reads the signers of a linked machine over SSH.
 func (e *Env) ListSigners(ctx context.Context, l sshlink.Link) ([]wire.Signer, error) {
 	out, err := e.RunAgentd(ctx, l, nil, "signers", "ls", "--json")

@@ -55,22 +55,27 @@ func (op *installer) saveLinkForStopped(ctx context.Context) error {
 }
 
 func (op *installer) storeSettings(ctx context.Context) (needsRestart bool, _ error) {
-	if err := op.storeRelaySetting(ctx); err != nil {
+	changed, err := op.storeRelaySetting(ctx)
+	if err != nil {
 		return false, err
 	}
+	if changed {
+		op.runner.Result.Changed = true
+	}
+
 	return op.setListenAddress(ctx)
 }
 
 // storeRelaySetting stores --meetings on the machine. The agent looks at the file whenever it matters.
-func (op *installer) storeRelaySetting(ctx context.Context) (err error) {
+func (op *installer) storeRelaySetting(ctx context.Context) (changed bool, err error) {
 	file := path.Join(op.inst.Dirs.Data, agentpath.NoRelaysFile)
 	switch op.opts.RelaySetting {
 	case "off":
-		_, err = op.inst.RemoteShell.WriteFile(ctx, file, []byte("off\n"), 0o600, false)
+		return op.inst.RemoteShell.WriteFile(ctx, file, []byte("off\n"), 0o600, false)
 	case "on":
-		err = op.inst.RemoteShell.Remove(ctx, false, file)
+		return op.removeIfPresent(ctx, file)
 	}
-	return err
+	return false, nil
 }
 
 // setListenAddress stores the --listen address on the machine. The setting is a file in the data directory, so it
@@ -88,6 +93,10 @@ func (op *installer) setListenAddress(ctx context.Context) (changed bool, err er
 		return changed, nil
 	}
 
+	return op.removeIfPresent(ctx, file)
+}
+
+func (op *installer) removeIfPresent(ctx context.Context, file string) (removed bool, _ error) {
 	if _, _, err := op.inst.RemoteShell.ReadFile(ctx, file, 0); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}

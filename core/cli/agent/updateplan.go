@@ -157,6 +157,7 @@ func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.MachineCall) (fano
 	if kept, ok := errors.AsType[*install.NewerAgentError](err); ok {
 		skipped := fanout.TextOutcome(one, kept.Error())
 		skipped.JSONDocument = outcome.JSONDocument
+		skipped.Changed = new(false)
 		skipped.NotAttempted = true
 		return skipped, nil
 	}

@@ -104,6 +104,9 @@ func (opts *installOptions) installOneWithListOutput(ctx context.Context, e *ins
 		func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
 			opts.onInstallResult = func(doc *wire.InstallResult) {
 				what.JSONDocument = doc
+				if doc != nil {
+					what.Changed = &doc.Changed
+				}
 				if doc != nil && doc.Machine != nil {
 					what.DiscoveredMachine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
 				}
@@ -135,6 +138,8 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 	keepsName := o.MachineName == "" || o.MachineName == m.Name
 	o.MoveFromOtherPlane = o.MoveFromOtherPlane && keepsName
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
+	doc.Changed = doc.Changed || len(what.Changes) > 0
+	what.Changed = &doc.Changed
 	what.DiscoveredMachine = &lookup.Machine{ID: m.ID, Name: m.Name}
 	what.Description = o.Host + "  " + m.Presence + describeChanges("; changed ", what.Changes) + describeKeptLabels(*m, o)
 	warnOfStaleGroupLabels(at, *m, o)

@@ -213,7 +213,8 @@ func (d *deletion) deleteOne(ctx context.Context, one *fanout.MachineCall) (fano
 		return fanout.Outcome{}, err
 	}
 	d.deletedIDs.Store(one.ID, true)
-	return fanout.Outcome{Description: "deleted", PrintText: termtable.MachineResultPrinter(one.ID, one.Name, "deleted")}, nil
+	show := termtable.MachineResultPrinter(one.ID, one.Name, "deleted")
+	return fanout.Outcome{Description: "deleted", Changed: new(true), PrintText: show}, nil
 }
 
 func (d *deletion) wasNotDeleted(m lookup.Machine) bool {

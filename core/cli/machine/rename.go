@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -69,5 +70,9 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 	opts.catchUp.FormerMachineName = former
 	opts.catchUp.AddMachine(m.ID)
 	defer opts.catchUp.QueueOrders(ctx, c, via)
-	return printMachine(c, m)
+
+	if c.WantsJSON() {
+		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, newChangedMachineDoc(m, m.Name != former)))
+	}
+	return printMachineText(c, m)
 }

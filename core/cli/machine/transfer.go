@@ -79,13 +79,18 @@ func runTransfer(ctx context.Context, e *installenv.Env, c *factory.Call, opts t
 	if err != nil {
 		return err
 	}
+	before, err := recordsBeforeChange(ctx, c.Call, client, machines)
+	if err != nil {
+		return err
+	}
+
 	links := planeops.LinksOrNil(plane)
 	handover := agentmaint.NewHandover(e, c, client, opts.newOwner, opts.signKeyFile)
 	defer handover.Close()
 
 	return selection.RunEach(ctx, c, machines, func(ctx context.Context, one *fanout.MachineCall) (outcome fanout.Outcome, _ error) {
 		if plane.Team() != nil { // the member list decides who signs
-			return transferOne(ctx, client, links, one, opts)
+			return transferOne(ctx, client, links, one, before[one.ID].Owner, opts)
 		}
 
 		m := one.Machine
@@ -94,7 +99,7 @@ func runTransfer(ctx context.Context, e *installenv.Env, c *factory.Call, opts t
 		}
 
 		result, err := handover.Run(ctx, m, func() (err error) {
-			outcome, err = transferOne(ctx, client, links, one, opts)
+			outcome, err = transferOne(ctx, client, links, one, before[one.ID].Owner, opts)
 			return err
 		})
 		if result.Note != "" {
@@ -108,7 +113,7 @@ func runTransfer(ctx context.Context, e *installenv.Env, c *factory.Call, opts t
 }
 
 func transferOne(ctx context.Context, client *planeclient.Client, links []localstate.Link,
-	one *fanout.MachineCall, opts transferOptions) (fanout.Outcome, error) {
+	one *fanout.MachineCall, formerOwner string, opts transferOptions) (fanout.Outcome, error) {
 	m, err := client.TransferMachine(ctx, one.ID, wire.TransferRequest{ToOwner: opts.newOwner, KeepWaitingOrders: opts.keepOrders})
 	if fault.CodeOf(err) == wire.CodeForbidden {
 		m, err = acceptIfAlreadyTransferred(ctx, client, one.ID, opts.newOwner, err)
@@ -121,9 +126,10 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []locals
 		one.Notef("%s", other.Advice())
 	}
 
-	m.Schema = wire.SchemaMachine
+	doc := newChangedMachineDoc(m, m.Owner != formerOwner)
 	result := "belongs to " + phrase.Sanitize(m.Owner)
-	return fanout.Outcome{JSONDocument: m, Description: result, PrintText: termtable.MachineResultPrinter(one.ID, one.Name, result)}, nil
+	show := termtable.MachineResultPrinter(one.ID, one.Name, result)
+	return fanout.Outcome{JSONDocument: doc, Changed: &doc.Changed, Description: result, PrintText: show}, nil
 }
 
 // acceptIfAlreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the

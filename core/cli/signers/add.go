@@ -117,10 +117,9 @@ func (a signersAddition) agentdArgsAndInput() (args []string, input []byte) {
 	return append(args, requireLimitsArg), signerfile.Format(a.keys)
 }
 
-func (a signersAddition) addOverSSH(ctx context.Context, link localstate.Link) error {
+func (a signersAddition) addOverSSH(ctx context.Context, link localstate.Link) (changed bool, _ error) {
 	args, input := a.agentdArgsAndInput()
-	_, err := a.installer.RunAgentd(ctx, link, input, args...)
-	return err
+	return a.installer.RunAgentdOnSigners(ctx, link, input, args...)
 }
 
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
@@ -132,13 +131,16 @@ func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, err
 }
 
 func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	if err := a.addOverSSH(ctx, *one.Link); err != nil {
+	changed, err := a.addOverSSH(ctx, *one.Link)
+	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
+	description := "accepts the key (" + signerfile.DescribeRightsAndScope(a.keys[0]) + ")"
 	if len(a.keys) > 1 {
-		return fanout.Outcome{Description: "accepts the keys " + signerfile.DescribeFingerprints(a.keys)}, nil
+		description = "accepts the keys " + signerfile.DescribeFingerprints(a.keys)
 	}
-	return fanout.Outcome{Description: "accepts the key (" + signerfile.DescribeRightsAndScope(a.keys[0]) + ")"}, nil
+	return fanout.Outcome{Description: description, Changed: &changed}, nil
 }
 
 // readKeys returns the public keys from the file that --key names. Without --key, it returns

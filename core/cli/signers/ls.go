@@ -27,7 +27,7 @@ import (
 // signersDoc is what fleet signers ls prints for one machine. It extends wire.Signers.
 type signersDoc struct {
 	Schema  string         `json:"schema"`
-	Signers []listedSigner `json:"signers"`
+	Signers []listedSigner `json:"signers"` // the keys whose orders the machine accepts
 	// ReportedByPlane is true if the list comes from the machine's last report to the plane, rather than from the machine. It
 	// then has no public keys or comments, and shows limits only for the team's keys.
 	ReportedByPlane bool     `json:"reported"`
@@ -37,8 +37,8 @@ type signersDoc struct {
 
 type listedSigner struct {
 	wire.Signer
-	Kind   wire.SignerKind `json:"kind"`
-	Person string          `json:"person,omitempty"`
+	Kind   wire.SignerKind `json:"kind"`             // the key's rights
+	Person string          `json:"person,omitempty"` // the user who owns the key; absent if unknown
 }
 
 type listOptions struct {

@@ -84,7 +84,7 @@ func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.MachineCall) (f
 	case err != nil && (missing == 0 || !r.manyMachines):
 		return fanout.Outcome{}, err
 	case missing == len(r.fingerprints):
-		return fanout.Outcome{Description: "nothing to remove"}, nil
+		return fanout.Outcome{Description: "nothing to remove", Changed: new(false)}, nil
 	}
-	return fanout.Outcome{Description: "does not accept " + strings.Join(r.fingerprints, ", ") + " any more"}, nil
+	return fanout.Outcome{Description: "does not accept " + strings.Join(r.fingerprints, ", ") + " any more", Changed: new(true)}, nil
 }

@@ -349,9 +349,11 @@ func unreachableUnlessListRefused(err error) error {
 func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	known, err := s.queryListDigest(ctx, link)
 	var out []byte
+	changed := false
 	for _, text := range s.UpdateMessages(known) {
 		if err == nil {
 			out, err = s.installer.RunAgentd(ctx, link, text, s.agentdArgs()...)
+			changed = changed || len(out) > 0 // agentd prints only what it changes
 		}
 	}
 	if fault.CodeOf(err) == tooold.CodeAgent {
@@ -359,7 +361,7 @@ func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanou
 	}
 
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
-	return fanout.Outcome{Description: cmp.Or(changes, "unchanged")}, err
+	return fanout.Outcome{Description: cmp.Or(changes, "unchanged"), Changed: &changed}, err
 }
 
 // queryListDigest asks a machine which member list it has, if the chain is too long to send whole. An older agent cannot

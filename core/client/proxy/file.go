@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,6 +30,15 @@ func Load(data string) (*Setting, error) { return load(data, SettingFile) }
 
 // LoadFallback is like Load for the setting of StoreFallback.
 func LoadFallback(data string) (*Setting, error) { return load(data, fallbackSettingFile) }
+
+// StoredDigest returns a value that changes whenever the stored setting or its fallback does. An unreadable file counts as missing.
+func StoredDigest(data string) (digests [2][sha256.Size]byte) {
+	for i, name := range []string{SettingFile, fallbackSettingFile} {
+		content, _ := durable.ReadPrivate(filepath.Join(data, name), 16*MaxSettingBytes)
+		digests[i] = sha256.Sum256(content)
+	}
+	return digests
+}
 
 func load(data, name string) (*Setting, error) {
 	b, err := durable.ReadPrivate(filepath.Join(data, name), 16*MaxSettingBytes)

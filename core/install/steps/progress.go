@@ -2,6 +2,7 @@ package steps
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -61,7 +62,13 @@ func (p *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) erro
 	return err
 }
 
+// changingSteps change the machine or its record, unless they are skipped. The other steps only check or wait.
+var changingSteps = []string{"admit", "upload", "verify", "credential", StepService, stepRestart, "rollback", "delete", "files", "keys"}
+
 func (p *StepRunner) reportStep(s wire.InstallStep) {
+	if s.Status == wire.StepOK && slices.Contains(changingSteps, s.Name) {
+		p.Result.Changed = true
+	}
 	p.Result.Steps = append(p.Result.Steps, s)
 	p.deps.OnStep(s)
 }

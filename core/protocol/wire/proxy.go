@@ -10,8 +10,10 @@ type ProxySetting struct {
 	URL          string `json:"url"`      // the proxy's URL without user and password; empty for a direct connection
 	NoProxy      string `json:"no_proxy"` // the hosts that the machine reaches directly
 	UsedForPlane bool   `json:"used"`     // requests for the plane's URL go through the proxy
-	// NextURL is like URL for the setting of proxy set --next, with "off" for a direct connection.
+	// NextURL is the URL from proxy set --next, with "off" for a direct connection.
 	NextURL string `json:"next,omitempty"`
+	// Changed is set by proxy set, and is false if the machine already had this setting. It is absent for older agents.
+	Changed *bool `json:"changed,omitempty"`
 }
 
 // Describe returns a one-line description of the setting.

@@ -18,8 +18,8 @@ type CommandDone struct {
 // MachineRef has the two fields that are the same in every document that fleet prints about a machine. A value that
 // fleet does not know is empty.
 type MachineRef struct {
-	MachineID   string `json:"machine_id"`
-	MachineName string `json:"machine_name"`
+	MachineID   string `json:"machine_id"`   // the machine's ID; empty if fleet does not know it
+	MachineName string `json:"machine_name"` // the machine's name; empty if fleet does not know it
 }
 
 // NewMachineRef returns the MachineRef of a machine.
@@ -35,17 +35,21 @@ const (
 // Result is the result of a command on one of several machines. With --jsonl, each
 // machine has a line.
 type Result struct {
-	Machine string `json:"machine"`
-	Name    string `json:"name"`
-	OK      bool   `json:"ok"`
+	Machine string `json:"machine"` // the machine's ID
+	Name    string `json:"name"`    // the machine's name
+	OK      bool   `json:"ok"`      // true if there is no error and the exit code is 0
 	// ExitCode is the exit code of the remote command. If there is no remote command, it is the code that fleet
 	// would exit with if this were the only machine.
 	ExitCode int `json:"exit"`
 	// Error is set if fleet itself failed. It is null otherwise, even if the remote command exited with a
 	// nonzero status.
 	Error  *CLIErrorDetail `json:"error"`
-	Status string          `json:"status,omitempty"`
-	// JSONDocument is what the command prints with --json for a single machine.
+	Status string          `json:"status,omitempty"` // set if the work was skipped or has not ended, and by fleet rotate
+	// Changed is set by commands that converge on a state, such as label, drain and update. It is false if the machine
+	// was already in that state. It is absent if fleet cannot tell: in a dry run, after an error, and for an order.
+	Changed *bool `json:"changed,omitempty"`
+	// JSONDocument is what the command prints with --json for a single machine. Its "schema" says which
+	// document it is. It is absent if the command has none.
 	JSONDocument any `json:"document,omitempty"`
 	// Changes lists the name and label changes that `fleet install --hosts` made or, in a dry run, would
 	// make. A dry run of `fleet update` lists the change of the version.
@@ -64,28 +68,28 @@ type Result struct {
 type FieldChange struct {
 	Field string `json:"field"` // "name", "label.KEY", "version", "plugin.KIND-NAME" or "signers"
 	From  string `json:"from"`  // the old value; empty if it was unset or the machine is unknown
-	To    string `json:"to"`
+	To    string `json:"to"`    // the new value; empty if it is removed
 }
 
 // Results holds all results in one document, sorted by name and then by ID.
 type Results struct {
 	Schema   string   `json:"schema"`
-	Results  []Result `json:"results"`
-	OK       int      `json:"ok"`
-	Failed   int      `json:"failed"`
-	NotBegun int      `json:"not_begun,omitempty"`
-	Waiting  int      `json:"waiting,omitempty"` // as in Summary
-	BatchID  string   `json:"batch,omitempty"`   // as in Summary
+	Results  []Result `json:"results"`             // one entry for each machine, sorted by name and ID
+	OK       int      `json:"ok"`                  // the number of machines that succeeded
+	Failed   int      `json:"failed"`              // the number of machines that failed
+	NotBegun int      `json:"not_begun,omitempty"` // the number skipped because of --max-failed or an interrupt
+	Waiting  int      `json:"waiting,omitempty"`   // the number of orders that have not ended
+	BatchID  string   `json:"batch,omitempty"`     // the ID of the batch, if the results are those of orders
 }
 
 // Summary follows the last Result line and gives the totals.
 type Summary struct {
 	Schema   string `json:"schema"`
-	OK       int    `json:"ok"`
-	Failed   int    `json:"failed"`
-	NotBegun int    `json:"not_begun,omitempty"`
-	Waiting  int    `json:"waiting,omitempty"` // the orders that have not ended; their results have StatusWaiting
-	BatchID  string `json:"batch,omitempty"`   // the ID of the batch, if the results are those of orders
+	OK       int    `json:"ok"`                  // the number of machines that succeeded
+	Failed   int    `json:"failed"`              // the number of machines that failed
+	NotBegun int    `json:"not_begun,omitempty"` // the number skipped because of --max-failed or an interrupt
+	Waiting  int    `json:"waiting,omitempty"`   // the orders that have not ended; their results have StatusWaiting
+	BatchID  string `json:"batch,omitempty"`     // the ID of the batch, if the results are those of orders
 }
 
 // Values of OutputLine.Stream.
@@ -98,10 +102,11 @@ const (
 // part of a long line. Concatenating the records reproduces the stream exactly. Valid UTF-8 goes in Data, and
 // anything else in DataB64. In strict mode, Data then has the same text with U+FFFD for the invalid bytes.
 type OutputLine struct {
-	Machine string `json:"machine"`
-	Name    string `json:"name"`
-	Stream  string `json:"stream"`
+	Machine string `json:"machine"` // the machine's ID
+	Name    string `json:"name"`    // the machine's name
+	Stream  string `json:"stream"`  // the stream that the command wrote to
+	// Data is a line with its line break, or a part of a long line; absent if it is not UTF-8, except in strict mode.
 	Data    string `json:"data,omitempty"`
-	DataB64 []byte `json:"data_b64,omitempty"`
+	DataB64 []byte `json:"data_b64,omitempty"` // the exact bytes; set only if they are not UTF-8
 	MachineRef
 }

@@ -134,6 +134,8 @@ type Outcome struct {
 	ExitCode int
 	// JSONStatus is the "status" field of the JSON result. Only some commands set it.
 	JSONStatus string
+	// Changed is the "changed" field of the JSON result. Commands that converge on a state set it.
+	Changed *bool
 	// Changes is the "changes" field of the JSON result.
 	Changes []wire.FieldChange
 	// OutputMissing is the "output_missing" field of the JSON result.

@@ -76,6 +76,7 @@ func (in *Installer) RunOnMachine(ctx context.Context, one *fanout.MachineCall, 
 
 	outcome := fanout.TextOutcome(one, describeResult(done, doc))
 	outcome.JSONDocument = doc
+	outcome.Changed = &doc.Changed
 	return outcome, nil
 }
 
