@@ -72,8 +72,8 @@ const schemaInstalled = "fleet.credential-installed/v1"
 // credentialInstalledDoc is the document fleet.credential-installed/v1.
 type credentialInstalledDoc struct {
 	Schema            string `json:"schema"`
-	MachineID         string `json:"machine"`
-	Generation        int64  `json:"generation"`
-	Status            string `json:"status"`
-	AgentToldToReload bool   `json:"agent_told"`
+	MachineID         string `json:"machine"`    // the machine's ID
+	Generation        int64  `json:"generation"` // the generation of the credential
+	Status            string `json:"status"`     // one of "installed", "same" (it was already installed) and "replaced"
+	AgentToldToReload bool   `json:"agent_told"` // true if a running agent was told to load the credential
 }

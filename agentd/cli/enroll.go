@@ -88,19 +88,21 @@ const schemaEnroll = "fleet.enroll/v1"
 
 // enrollDoc is the document fleet.enroll/v1.
 type enrollDoc struct {
-	Schema           string     `json:"schema"`
-	Status           string     `json:"status"` // waiting | enrolled
-	Code             string     `json:"code,omitempty"`
-	LongCode         string     `json:"long_code,omitempty"` // for fleet approve
-	ApprovalURL      string     `json:"url,omitempty"`
-	ExpiresAt        *wire.Time `json:"expires_at,omitempty"`
-	MachineID        string     `json:"machine,omitempty"`
-	Name             string     `json:"name,omitempty"`
-	Owner            string     `json:"owner,omitempty"`
-	ServiceManager   string     `json:"service_manager,omitempty"`
-	CheckedIn        bool       `json:"checked"`
-	Changed          bool       `json:"changed"`              // false if the machine was already set up this way
-	UpdatedToVersion string     `json:"updated_to,omitempty"` // the new version, if an installed agent was updated
+	Schema string `json:"schema"`
+	Status string `json:"status"` // waiting | enrolled
+	// Code is the code that a user must approve; free-form, and set only while waiting.
+	Code string `json:"code,omitempty"`
+	// LongCode is the code for fleet approve; free-form, and set only while waiting.
+	LongCode         string     `json:"long_code,omitempty"`
+	ApprovalURL      string     `json:"url,omitempty"`             // the web page on which a user can approve the code
+	ExpiresAt        *wire.Time `json:"expires_at,omitempty"`      // when the code expires; set only while waiting
+	MachineID        string     `json:"machine,omitempty"`         // the machine's ID
+	Name             string     `json:"name,omitempty"`            // the machine's name
+	Owner            string     `json:"owner,omitempty"`           // the user who owns the machine
+	ServiceManager   string     `json:"service_manager,omitempty"` // the name of the service manager that runs the agent
+	CheckedIn        bool       `json:"checked"`                   // true once the agent has checked in
+	Changed          bool       `json:"changed"`                   // false if the machine was already set up this way
+	UpdatedToVersion string     `json:"updated_to,omitempty"`      // the new version, if an installed agent was updated
 }
 
 // enrollment holds the state of one `agentd enroll` run.

@@ -11,10 +11,10 @@ import (
 // versionDoc is the JSON document with the schema fleet.version/v1.
 type versionDoc struct {
 	Schema  string `json:"schema"`
-	Version string `json:"version"`
-	Go      string `json:"go"`
-	OS      string `json:"os"`
-	Arch    string `json:"arch"`
+	Version string `json:"version"` // the program's version
+	Go      string `json:"go"`      // the version of Go that built the program
+	OS      string `json:"os"`      // the operating system, as in GOOS
+	Arch    string `json:"arch"`    // the CPU architecture, as in GOARCH
 }
 
 func versionCommand(version string) *command.Command {

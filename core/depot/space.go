@@ -33,8 +33,8 @@ type KeyQuotaUsage struct {
 	KeyFingerprint string `json:"key"`            // its fingerprint
 	HolderName     string `json:"name,omitempty"` // of its holder; the depot leaves it empty
 	SpaceUsage
-	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It is separate so that IsNearlyFull ignores
-	// it: on a small disk, a publisher keeps its spare versions until an upload is refused.
+	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It does not make the quota count as nearly
+	// full: on a small disk, a publisher keeps its spare versions until an upload is refused.
 	DiskLimitBytes int64 `json:"disk_limit_bytes,omitempty"`
 }
 
@@ -48,7 +48,7 @@ func (s KeyQuotaUsage) UsageWithDiskLimit() SpaceUsage {
 
 // SpaceUsage is the whole depot, or a share of it.
 type SpaceUsage struct {
-	UsedBytes int64 `json:"used_bytes"`
+	UsedBytes int64 `json:"used_bytes"` // the space in use, in bytes
 	// LimitBytes is the limit. For the whole depot, it is less if the disk has no room for that.
 	LimitBytes int64 `json:"limit_bytes"`
 	// FilesLimitBytes is the value of UsedBytes from which the depot accepts only output.

@@ -19,18 +19,18 @@ const schemaPluginTest = "fleet.plugin-test/v1"
 // TestDoc is fleet.plugin-test/v1, the result of `fleet plugin test`.
 type TestDoc struct {
 	Schema   string         `json:"schema"`
-	File     string         `json:"file"`
+	File     string         `json:"file"`   // the plugin's file
 	HostName string         `json:"host"`   // the host that the test ran on; empty for this machine
 	Plugin   *PluginDoc     `json:"plugin"` // null if the plugin has no valid description
-	OK       bool           `json:"ok"`
-	Checks   []TestCheckDoc `json:"checks"`
+	OK       bool           `json:"ok"`     // true if no check failed
+	Checks   []TestCheckDoc `json:"checks"` // the result of each check
 }
 
 // TestCheckDoc is the result of one check.
 type TestCheckDoc struct {
-	Name   string `json:"name"`
+	Name   string `json:"name"`   // the check's name
 	Status string `json:"status"` // ok | skipped | failed
-	Detail string `json:"detail"`
+	Detail string `json:"detail"` // why the check failed or was skipped; can be empty
 }
 
 // TestHost is the machine on which a plugin is tested.

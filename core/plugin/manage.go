@@ -29,44 +29,44 @@ const SchemaPlugins = "fleet.plugins/v1"
 // ListDoc is the document fleet.plugins/v1, which `fleet plugin ls --json` prints.
 type ListDoc struct {
 	Schema        string      `json:"schema"`
-	Plugins       []PluginDoc `json:"plugins"`
-	SearchedPaths []PathDoc   `json:"paths"` // every path that was searched, in order
-	Pins          []PinDoc    `json:"pins,omitempty"`
+	Plugins       []PluginDoc `json:"plugins"`        // one entry for each plugin file
+	SearchedPaths []PathDoc   `json:"paths"`          // every path that was searched, in order
+	Pins          []PinDoc    `json:"pins,omitempty"` // the plugins that the team has pinned
 }
 
 // PinDoc describes a plugin that the team has pinned.
 type PinDoc struct {
-	Name             string            `json:"name"` // KIND-NAME
-	Version          string            `json:"version"`
-	SHA256ByPlatform map[string]string `json:"builds"` // by GOOS/GOARCH
-	Signer           string            `json:"signer"` // the name of the administrator
-	IsSynced         bool              `json:"synced"` // this workstation has the builds
+	Name             string            `json:"name"`    // KIND-NAME
+	Version          string            `json:"version"` // the pinned version
+	SHA256ByPlatform map[string]string `json:"builds"`  // by GOOS/GOARCH
+	Signer           string            `json:"signer"`  // the name of the administrator
+	IsSynced         bool              `json:"synced"`  // this workstation has the builds
 }
 
 // PluginDoc describes a file with a plugin's name (fleet-KIND-NAME). State says whether fleet
 // accepts it.
 type PluginDoc struct {
-	FileName   string `json:"file"` // base name
-	Kind       string `json:"kind"`
-	Name       string `json:"name"`
-	Path       string `json:"path"`
-	State      string `json:"state"` // taken | shadowed | refused
-	Why        string `json:"why"`
-	FirstParty bool   `json:"first_party"`
-	Locked     bool   `json:"locked"`
-	SHA256     string `json:"sha256"`  // from the lock file
-	Version    string `json:"version"` // from the lock file
-	Summary    string `json:"summary"`
+	FileName   string `json:"file"`        // base name
+	Kind       string `json:"kind"`        // one of "transport", "service" and "probe"
+	Name       string `json:"name"`        // the plugin's name
+	Path       string `json:"path"`        // the path of the file
+	State      string `json:"state"`       // taken | shadowed | refused
+	Why        string `json:"why"`         // the reason for the state; can be empty
+	FirstParty bool   `json:"first_party"` // true if the plugin ships with fleet
+	Locked     bool   `json:"locked"`      // true if the lock file lists the plugin
+	SHA256     string `json:"sha256"`      // from the lock file
+	Version    string `json:"version"`     // from the lock file
+	Summary    string `json:"summary"`     // the plugin's one-line description
 	// Platforms has the GOOS/GOARCH of each build of a vendor's probe or service manager.
 	Platforms []string `json:"platforms,omitempty"`
 }
 
 // PathDoc describes one searched path.
 type PathDoc struct {
-	Path   string `json:"path"`
-	Source string `json:"source"`
-	State  string `json:"state"` // searched | absent | taken | shadowed | refused | ignored
-	Why    string `json:"why"`
+	Path   string `json:"path"`   // the directory or file
+	Source string `json:"source"` // why fleet searches the path, in words
+	State  string `json:"state"`  // searched | absent | taken | shadowed | refused | ignored
+	Why    string `json:"why"`    // the reason for the state; can be empty
 }
 
 // List returns the plugins and the searched paths. It executes nothing. If a lock file cannot

@@ -29,56 +29,60 @@ import (
 // Status is the output of `planed status` (schema fleet.plane-status/v1).
 type Status struct {
 	Schema               string         `json:"schema"`
-	URL                  string         `json:"url"`
-	Version              string         `json:"version"`
-	PID                  int            `json:"pid"`
-	StartedAt            wire.Time      `json:"started_at"`
-	CAPin                string         `json:"ca_pin,omitempty"` // empty if the plane runs with --tls-cert
-	CertificateExpiresAt *wire.Time     `json:"certificate_expires_at"`
-	CheckInIntervalS     float64        `json:"interval_s"`
-	CheckInMinGapS       float64        `json:"min_gap_s"`
-	TestIntervalFloorS   float64        `json:"test_floor_s,omitempty"`
-	Machines             int            `json:"machines"`
-	MachineTombstones    int            `json:"tombstones"`
-	Persons              int            `json:"persons"`
-	Tokens               int            `json:"tokens"`
-	Connections          int64          `json:"connections"`
-	MaxKeepConnections   int64          `json:"keep_connections"`
-	StoreBytes           int64          `json:"store_bytes"`
-	StoreQueuedOps       int            `json:"store_queued"`
+	URL                  string         `json:"url"`                    // the plane's URL
+	Version              string         `json:"version"`                // the version of planed
+	PID                  int            `json:"pid"`                    // the process ID of planed
+	StartedAt            wire.Time      `json:"started_at"`             // when planed started
+	CAPin                string         `json:"ca_pin,omitempty"`       // empty if the plane runs with --tls-cert
+	CertificateExpiresAt *wire.Time     `json:"certificate_expires_at"` // when the plane's TLS certificate expires; null if unknown
+	CheckInIntervalS     float64        `json:"interval_s"`             // the check-in interval in seconds
+	CheckInMinGapS       float64        `json:"min_gap_s"`              // the minimum time between a machine's check-ins, in seconds
+	TestIntervalFloorS   float64        `json:"test_floor_s,omitempty"` // the value of --test-floor in seconds
+	Machines             int            `json:"machines"`               // the number of machines
+	MachineTombstones    int            `json:"tombstones"`             // the number of deleted machines that the plane remembers
+	Persons              int            `json:"persons"`                // the number of users
+	Tokens               int            `json:"tokens"`                 // the number of tokens
+	Connections          int64          `json:"connections"`            // the number of open connections
+	MaxKeepConnections   int64          `json:"keep_connections"`       // how many connections may stay open between requests
+	StoreBytes           int64          `json:"store_bytes"`            // the size of the store in bytes
+	StoreQueuedOps       int            `json:"store_queued"`           // the number of writes that are waiting for the store
 	StoreWriteError      string         `json:"store_error,omitempty"`  // error of the last write; empty if it succeeded
 	StoreUnreadable      bool           `json:"store_unread,omitempty"` // the database is unavailable, so the counts and the audit head are unknown
-	StoreFlushedAt       *wire.Time     `json:"store_flushed_at"`
+	StoreFlushedAt       *wire.Time     `json:"store_flushed_at"`       // when the store was last flushed; null if it has not been
 	AuditHead            wire.AuditHead `json:"audit_head"`
-	StoreRolledBack      bool           `json:"rolled_back,omitempty"` // see wire.Rollback
-	AuditEntries         int64          `json:"audit_entries"`         // number of audit entries in the store
-	AuditBytes           int64          `json:"audit_bytes"`           // size of the audit entries in bytes
-	NotifyError          string         `json:"notify_error,omitempty"`
-	Destinations         []Destination  `json:"destinations,omitempty"`
-	AuditSinkError       string         `json:"audit_sink_error,omitempty"`
-	Expiring             []wire.Expiry  `json:"expiring,omitempty"`
-	Gate                 *GateStatus    `json:"gate,omitempty"`
-	Replicas             []Replica      `json:"replicas,omitempty"` // only on PostgreSQL
+	// StoreRolledBack is true if the store has lost changes, and nobody has recovered from that.
+	StoreRolledBack bool  `json:"rolled_back,omitempty"`
+	AuditEntries    int64 `json:"audit_entries"` // number of audit entries in the store
+	AuditBytes      int64 `json:"audit_bytes"`   // size of the audit entries in bytes
+	// NotifyError is the error of the last run of --notify; absent if it succeeded.
+	NotifyError  string        `json:"notify_error,omitempty"`
+	Destinations []Destination `json:"destinations,omitempty"` // the recipients of notifications
+	// AuditSinkError is the error of the last write to --audit-sink; absent if it succeeded.
+	AuditSinkError string        `json:"audit_sink_error,omitempty"`
+	Expiring       []wire.Expiry `json:"expiring,omitempty"` // the certificates and tokens that expire soon
+	// Gate is the gate token and its rotation; absent if the plane has none.
+	Gate     *GateStatus `json:"gate,omitempty"`
+	Replicas []Replica   `json:"replicas,omitempty"` // only on PostgreSQL
 }
 
 // Destination describes a recipient of notifications, without its secrets.
 type Destination struct {
 	For       string `json:"for,omitempty"`      // the selector; empty for the main destination, which gets everything
 	Recipient string `json:"to"`                 // a mail address, "webhook", or the path of a program
-	Machines  *int   `json:"machines,omitempty"` // how many match For, if known
+	Machines  *int   `json:"machines,omitempty"` // how many machines match For; absent if unknown
 	Error     string `json:"error,omitempty"`    // why this process's last delivery failed
 }
 
 // GateStatus describes the gate token and its rotation.
 type GateStatus struct {
-	TargetVersion   int64  `json:"version"` // the version that machines should hold
-	RetiringVersion int64  `json:"retiring,omitempty"`
+	TargetVersion   int64  `json:"version"`            // the version that machines should hold
+	RetiringVersion int64  `json:"retiring,omitempty"` // the version that the plane will stop accepting
 	RotationStep    string `json:"rotation,omitempty"` // the step of the running rotation
-	Problem         string `json:"problem,omitempty"`
+	Problem         string `json:"problem,omitempty"`  // what a user has to fix
 	// RefusedRequests counts the requests that the gate has refused since RefusedSince.
 	// It is reset to 0 after a period without refusals.
 	RefusedRequests int64      `json:"refused"`
-	RefusedSince    *wire.Time `json:"refused_since"`
+	RefusedSince    *wire.Time `json:"refused_since"` // when the plane began to count refusals; null if there are none
 }
 
 // SchemaStatus names the Status document.
@@ -87,8 +91,8 @@ const SchemaStatus = "fleet.plane-status/v1"
 // StoreCheckReport is the output of `planed check` (schema fleet.plane-check/v1).
 type StoreCheckReport struct {
 	Schema   string   `json:"schema"`
-	OK       bool     `json:"ok"`
-	Problems []string `json:"problems"`
+	OK       bool     `json:"ok"`       // true if the check found no problem
+	Problems []string `json:"problems"` // a message for each problem
 }
 
 // SchemaCheckReport names the StoreCheckReport document.
@@ -97,8 +101,8 @@ const SchemaCheckReport = "fleet.plane-check/v1"
 // RecoveredOwner is the output of `planed recover-owner` (schema fleet.plane-recovered/v1).
 type RecoveredOwner struct {
 	Schema     string `json:"schema"`
-	Owner      string `json:"owner"`
-	InviteFile string `json:"invite_file"`
+	Owner      string `json:"owner"`       // the owner's name
+	InviteFile string `json:"invite_file"` // the path of the new invitation
 	// InvitedAlone is true if the new invitation is now the only way to log in as an owner.
 	InvitedAlone  bool       `json:"alone,omitempty"`
 	RemainingKeys []OwnerKey `json:"keys,omitempty"`         // keys that can still log in as the owner
@@ -107,8 +111,8 @@ type RecoveredOwner struct {
 
 // OwnerKey is an SSH key of an owner.
 type OwnerKey struct {
-	Fingerprint string    `json:"fingerprint"`
-	AddedAt     wire.Time `json:"added_at"`
+	Fingerprint string    `json:"fingerprint"` // the key's fingerprint, as ssh-keygen -l prints it
+	AddedAt     wire.Time `json:"added_at"`    // when the key was added
 }
 
 // SchemaRecovered names the RecoveredOwner document.
@@ -117,7 +121,7 @@ const SchemaRecovered = "fleet.plane-recovered/v1"
 // AuditExported is the result of exporting the audit log (schema fleet.audit-exported/v1).
 type AuditExported struct {
 	Schema   string         `json:"schema"`
-	File     string         `json:"file"`
+	File     string         `json:"file"`  // the path of the exported file
 	FirstSeq uint64         `json:"first"` // sequence number of the first exported entry
 	Head     wire.AuditHead `json:"head"`  // the last entry
 }

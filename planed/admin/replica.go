@@ -10,14 +10,14 @@ import (
 
 // Replica is the latest status reported by one of the planed processes that share a PostgreSQL database.
 type Replica struct {
-	Name    string `json:"name"`
-	Self    bool   `json:"self"` // true for the replica that answered the status request
-	State   string `json:"state"`
-	Version string `json:"version"`
+	Name    string `json:"name"`    // the replica's name
+	Self    bool   `json:"self"`    // true for the replica that answered the status request
+	State   string `json:"state"`   // what the replica is doing
+	Version string `json:"version"` // the version of planed
 	// Level is the replica's protocol level.
 	Level      wire.Level `json:"level,omitempty"`
-	StartedAt  wire.Time  `json:"started_at"`
-	ReportedAt wire.Time  `json:"reported_at"`
+	StartedAt  wire.Time  `json:"started_at"`  // when the replica started
+	ReportedAt wire.Time  `json:"reported_at"` // when the replica last reported its status
 	// AcceptsVersions maps each kind of material, such as "gate", to the versions that the replica accepts.
 	AcceptsVersions map[string][]int64 `json:"accepts"`
 	// WaitingFor describes each thing that the replica is waiting for, such as the database or its audit sink.
@@ -27,12 +27,13 @@ type Replica struct {
 	// AuditCopiedSeq is the sequence number of the last entry copied to the replica's audit sink. It is nil if the
 	// replica has no sink.
 	AuditCopiedSeq *uint64 `json:"audit_copied,omitempty"`
-	// Depot and FailingDestinations are this replica's part of the same fields in wire.Overview.
+	// Depot and FailingDestinations are this replica's part of the same fields in wire.Overview. Depot is absent unless
+	// it watches a depot.
 	Depot               *wire.DepotHealth `json:"depot,omitempty"`
 	FailingDestinations []string          `json:"failing_destinations,omitempty"`
 }
 
-// The states of a Replica.
+// Values of Replica.State.
 const (
 	ReplicaServing = "serving"
 	ReplicaWaiting = "waiting" // the replica cannot use the database

@@ -14,6 +14,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"fleet.example/fleet/contrib/test/golden"
+	"fleet.example/fleet/contrib/test/knownvalues"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -163,7 +164,7 @@ var strictDocument = sync.OnceValues(func() (*openapi3.T, error) {
 		s.Value.AdditionalProperties.Has = new(false)
 		for name, field := range s.Value.Properties {
 			if name != "code" { // machines and their plugins choose codes too
-				field.Value.Enum, _ = field.Value.Extensions[knownValuesKey].([]any)
+				field.Value.Enum, _ = field.Value.Extensions[knownvalues.Keyword].([]any)
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"fleet.example/fleet/contrib/test/knownvalues"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -101,6 +102,8 @@ func (all schemas) addFields(s *openapi3.Schema, t reflect.Type) {
 		if !strings.Contains(options, "omit") && !slices.Contains(optionalInRequests, t.Name()+"."+name) {
 			s.Required = append(s.Required, name)
 		}
-		listKnownValues(field.Value, t.Name()+"."+name)
+		if values := knownvalues.Of(t.Name() + "." + name); values != nil {
+			field.Value.Extensions = map[string]any{knownvalues.Keyword: values}
+		}
 	}
 }

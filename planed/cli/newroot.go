@@ -15,7 +15,7 @@ const schemaNewRoot = "fleet.plane-new-root/v1"
 // newRootDoc is the document fleet.plane-new-root/v1. It describes a root that is ready for `fleet rotate ca`.
 type newRootDoc struct {
 	Schema      string         `json:"schema"`
-	Root        certificateDoc `json:"root"`
+	Root        certificateDoc `json:"root"`     // the new root certificate
 	RootKeyPath string         `json:"root_key"` // path of the key file
 }
 

@@ -12,11 +12,11 @@ import (
 // UnfinishedOrder is an order that only the audit log knows. The log does not contain its command, so only its submitter can
 // repeat it.
 type UnfinishedOrder struct {
-	Machine     string `json:"machine"`
-	MachineName string `json:"name"` // empty if the machine is newer than the backup
-	Batch       string `json:"batch"`
-	Submitter   string `json:"submitter"`
-	Claimed     bool   `json:"claimed"` // the machine received it, so it may have run
+	Machine     string `json:"machine"`   // the machine's ID
+	MachineName string `json:"name"`      // empty if the machine is newer than the backup
+	Batch       string `json:"batch"`     // the ID of the order's batch
+	Submitter   string `json:"submitter"` // the user who submitted the order
+	Claimed     bool   `json:"claimed"`   // the machine received it, so it may have run
 }
 
 // trackUnfinishedOrder updates p.unfinishedOrders for an audit entry about a machine.

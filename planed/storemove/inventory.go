@@ -16,9 +16,9 @@ import (
 
 // TableCounts is the number of records of one kind in the source store and in the target store.
 type TableCounts struct {
-	Table         string `json:"table"`
-	SourceRecords int64  `json:"source"`
-	TargetRecords int64  `json:"target"`
+	Table         string `json:"table"`  // the kind of record
+	SourceRecords int64  `json:"source"` // the number of records in the source store
+	TargetRecords int64  `json:"target"` // the number of records in the target store
 }
 
 // dumpInventory counts and hashes the records of a dump, and verifies its audit chain.

@@ -49,7 +49,7 @@ type Report struct {
 	// Tables and AuditHead are unset if this run only completed an interrupted migration that had already copied the
 	// records.
 	Tables    []TableCounts   `json:"tables"`
-	AuditHead *wire.AuditHead `json:"audit_head"`
+	AuditHead *wire.AuditHead `json:"audit_head"` // the last entry of the audit log; null if unknown
 }
 
 // Options are the options of ToPostgres and ToFile.

@@ -37,18 +37,17 @@ const MaxDescription = 64 << 10
 // Schema, Kind and Protocols.
 type Description struct {
 	Schema  string `json:"schema"`
-	Kind    Kind   `json:"kind"`
-	Name    string `json:"name"` // such as systemd; it must match [a-z0-9][a-z0-9-]{0,31}
-	Version string `json:"version"`
+	Kind    Kind   `json:"kind"`    // the interface that the plugin implements
+	Name    string `json:"name"`    // such as systemd; it must match [a-z0-9][a-z0-9-]{0,31}
+	Version string `json:"version"` // the plugin's version
 	// Protocols lists the protocols that the plugin can serve, such as
 	// fleet.probe.v1.
 	Protocols []string `json:"protocols"`
 	// Targets lists the systems that the plugin supports, such as linux or
 	// darwin/arm64. Empty means all.
 	Targets []string `json:"targets"`
-	// Commands lists the read-only commands that the plugin can run through Host.Run before a person has
-	// confirmed the machine's host key. Each entry is an argv. An argument that ends in * matches any argument
-	// with that prefix.
+	// Commands lists the read-only commands that the plugin can run on a host before a person has confirmed the machine's
+	// host key. Each entry is an argv. An argument that ends in * matches any argument with that prefix.
 	Commands [][]string `json:"commands"`
 	// Ways lists how a transport can connect to a target. The values are Way constants, such as WayJumps. Only
 	// transports set this field. An empty list means that the transport supports only WayDirect.
@@ -64,14 +63,14 @@ type Description struct {
 	Summary string `json:"summary,omitempty"`
 }
 
-// Values for Description.Ways. Each is a way in which a transport can connect to a target.
+// Values of Description.Ways. Each is a way in which a transport can connect to a target.
 const (
 	WayDirect  = "direct"        // a direct connection
 	WayJumps   = "jumps"         // through the jump hosts in Target.Jumps
 	WayProgram = "proxy_command" // through the program in Target.Proxy
 )
 
-// Values for Description.Needs. They apply only to ScopeUser services.
+// Values of Description.Needs. They apply only to ScopeUser services.
 const (
 	// NeedLinger means that lingering must be enabled for the account in systemd-logind.
 	// Otherwise, the service stops at the account's last logout and does not start at boot. A

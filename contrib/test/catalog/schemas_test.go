@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"go/ast"
 	"go/types"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +20,15 @@ import (
 )
 
 var isSchema = regexp.MustCompile(`^fleet\.[a-z-]+/v[0-9]+$`)
+
+// unlabelledDocuments has the schemas of the types that have no field "schema".
+var unlabelledDocuments = map[string]string{"wire.OutputLine": "fleet.output-line/v1"}
+
+// internalDocuments are files and messages that only fleet's own programs read. Their fields may lack descriptions.
+var internalDocuments = []string{
+	"backup-piece", "batch-record", "credential", "gate-file", "machine-certificate", "machine-secret", "material",
+	"material-statement", "order-journal", "order-text", "plane-file", "plugins-lock", "service", "stop-text",
+}
 
 // documentsInSource returns each schema of the source code with its types: the structs that get its name, and those that
 // extend such a struct.
@@ -49,6 +59,9 @@ func documentsInSource(t *testing.T) map[string][]types.Type {
 			if strings.HasPrefix(p.PkgPath+"/", module+"core/cli/") || strings.HasPrefix(p.PkgPath, module+"core/remote/") ||
 				strings.HasPrefix(p.PkgPath, module+"core/invocation/") || p.Name == "cli" {
 				structs = append(structs, p.TypesInfo.Defs[n.Name].Type())
+			}
+			if name := unlabelledDocuments[p.Name+"."+n.Name.Name]; name != "" {
+				found[name] = append(found[name], p.TypesInfo.Defs[n.Name].Type())
 			}
 		}
 	})
@@ -94,7 +107,7 @@ func TestEverySchemaIsInTheTable(t *testing.T) {
 
 func TestShapesMatchGoTypes(t *testing.T) {
 	documents := documentsInSource(t)
-	s := &shaper{t: t}
+	s := &shaper{t: t, describer: newDescriber(t, documents)}
 	for _, schema := range helpcodes.Schemas() {
 		if schema.HasMachineRef {
 			s.aboutMachine = append(s.aboutMachine, documents[schema.Name]...)
@@ -103,6 +116,9 @@ func TestShapesMatchGoTypes(t *testing.T) {
 
 	var lines []string
 	for _, schema := range helpcodes.Schemas() {
+		shortName, _, _ := strings.Cut(strings.TrimPrefix(schema.Name, "fleet."), "/")
+		s.isPrinted = !slices.Contains(internalDocuments, shortName)
+
 		var shape *helpcodes.JSONSchema
 		for _, document := range documents[schema.Name] {
 			shape = union(shape, s.of(document, true))
@@ -117,7 +133,10 @@ func TestShapesMatchGoTypes(t *testing.T) {
 			shape.Properties = map[string]*helpcodes.JSONSchema{}
 		}
 
-		shape.Properties["schema"] = &helpcodes.JSONSchema{Const: schema.Name}
+		if !slices.Contains(slices.Collect(maps.Values(unlabelledDocuments)), schema.Name) {
+			// quicktype rejects a constant that has a list of types.
+			shape.Properties["schema"] = &helpcodes.JSONSchema{Const: schema.Name, Description: schemaFieldDescription}
+		}
 		shape.Required = slices.DeleteFunc(shape.Required, func(name string) bool { return name == "schema" }) // the items of a list lack it
 		text, err := json.Marshal(shape)
 		if err != nil {

@@ -18,6 +18,8 @@ type shaper struct {
 	t            *testing.T
 	aboutMachine []types.Type // the types that fleet prints with phrase.WithMachineRef
 	open         []types.Type // the types whose shapes are being made
+	describer    *describer
+	isPrinted    bool // fleet prints the current document, so its fields need descriptions
 }
 
 func shapeOf(kinds ...string) *helpcodes.JSONSchema { return &helpcodes.JSONSchema{Types: kinds} }
@@ -33,7 +35,9 @@ func (s *shaper) ownEncoding(t types.Type) *helpcodes.JSONSchema {
 	case slices.Contains([]string{"time.Time", "wire.Time", "wire.HashedTime"}, name):
 		return &helpcodes.JSONSchema{Types: []string{"string"}, Format: "date-time"}
 	case slices.Contains([]string{"wire.Exact", "wire.Bytes", "orderspec.FileName"}, name):
-		return &helpcodes.JSONSchema{Types: []string{"string", "object"}, Properties: map[string]*helpcodes.JSONSchema{"b64": base64Shape()}}
+		exact := base64Shape()
+		exact.Description = "The exact bytes. This object replaces the string if the text is not valid UTF-8."
+		return &helpcodes.JSONSchema{Types: []string{"string", "object"}, Properties: map[string]*helpcodes.JSONSchema{"b64": exact}}
 	case name == "json.RawMessage":
 		return shapeOf()
 	case name == "wire.TimeText", has("MarshalText"):
@@ -91,21 +95,24 @@ func (s *shaper) ofStruct(t types.Type) *helpcodes.JSONSchema {
 
 	shape.Properties = map[string]*helpcodes.JSONSchema{}
 	if slices.Contains(s.aboutMachine, t) {
-		shape.Properties["machine_id"] = shapeOf("string")
-		shape.Properties["machine_name"] = shapeOf("string")
+		shape.Properties = s.ofStruct(s.describer.lookUpType("wire.MachineRef")).Properties
 	}
 
 	fields := t.Underlying().(*types.Struct)
 	for i := range fields.NumFields() {
 		field := fields.Field(i)
-		name, options, _ := strings.Cut(reflect.StructTag(fields.Tag(i)).Get("json"), ",")
+		name, omitted := jsonTag(fields, i)
 		switch {
 		case field.Embedded() && name == "":
 			s.embed(shape, field.Type())
 		case field.Exported() && name != "-":
 			name = cmp.Or(name, field.Name())
-			omitted := strings.Contains(options, "omit")
 			shape.Properties[name] = s.of(field.Type(), omitted)
+			for _, problem := range s.describer.annotate(shape.Properties[name], field) {
+				if s.isPrinted {
+					s.describer.report(field, problem)
+				}
+			}
 			if !omitted {
 				shape.Required = append(shape.Required, name)
 			}
@@ -115,6 +122,12 @@ func (s *shaper) ofStruct(t types.Type) *helpcodes.JSONSchema {
 	slices.Sort(shape.Required)
 	shape.Required = slices.Compact(shape.Required)
 	return shape
+}
+
+// jsonTag returns the name in the tag of a struct's field, and whether JSON omits its zero value.
+func jsonTag(fields *types.Struct, i int) (name string, omitted bool) {
+	name, options, _ := strings.Cut(reflect.StructTag(fields.Tag(i)).Get("json"), ",")
+	return name, strings.Contains(options, "omit")
 }
 
 func (s *shaper) embed(outer *helpcodes.JSONSchema, t types.Type) {
@@ -139,6 +152,8 @@ func union(a, b *helpcodes.JSONSchema) *helpcodes.JSONSchema {
 		}
 	}
 
+	a.Description = cmp.Or(a.Description, b.Description)
+	a.KnownValues = sortedSet(a.KnownValues, b.KnownValues)
 	a.Required = slices.DeleteFunc(a.Required, func(name string) bool { return !slices.Contains(b.Required, name) })
 	if a.Properties == nil {
 		a.Properties = b.Properties

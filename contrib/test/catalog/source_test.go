@@ -18,7 +18,7 @@ const (
 )
 
 var load = sync.OnceValues(func() ([]*packages.Package, error) {
-	config := &packages.Config{Dir: root, Mode: packages.NeedName | packages.NeedImports | packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo}
+	config := &packages.Config{Dir: root, Mode: packages.NeedDeps | packages.NeedName | packages.NeedImports | packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo}
 	return packages.Load(config, "./core/...", "./agentd/...", "./planed/...", "./plugins/...", "./transports/...")
 })
 

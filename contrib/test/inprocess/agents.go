@@ -62,6 +62,7 @@ func NewAgents(t *testing.T) *Agents {
 	}
 
 	mux.HandleFunc("GET "+wire.PathIdentity, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") })
+	mux.HandleFunc("GET "+wire.PathStatus, status("running"))
 	mux.HandleFunc("POST "+wire.PathStop, status("stopped"))
 	mux.HandleFunc("POST "+wire.PathUndrain, status("running"))
 
@@ -218,6 +219,7 @@ func (a *Agents) Run(args ...string) (out, errOut string, exit int) {
 	app := &command.App{Name: "fleet", GlobalFlags: cmdflags.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.ResolveMachine, Open: a.open})}
 	var o, e bytes.Buffer
 	exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: a.Getenv})
+	validateJSON(a.t, args, o.String(), e.String())
 	return o.String(), e.String(), exit
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"fleet.example/fleet/contrib/test/schemacheck"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
@@ -30,6 +31,7 @@ func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
 		std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: p.Getenv, NotifySignals: noSignals}
 		exit = app.Main(append([]string{"fleet"}, args...), std)
 	})
+	validateJSON(p.t, args, o.String(), e.String())
 	return o.String(), e.String(), exit
 }
 
@@ -43,5 +45,14 @@ func (p *Plane) RunWithInput(stdin string, args ...string) (out, errOut string, 
 		Stderr: &e,
 		Getenv: p.Getenv,
 	}, installenv.Build{Version: "1.2.3"})
+	validateJSON(p.t, args, o.String(), e.String())
 	return o.String(), e.String(), exit
+}
+
+// validateJSON fails the test if a command has printed JSON that its schema rejects.
+func validateJSON(t testing.TB, args []string, stdout, stderr string) {
+	t.Helper()
+	if err := schemacheck.Output(args, stdout+"\n"+stderr); err != nil {
+		t.Errorf("fleet %s: %v", strings.Join(args, " "), err)
+	}
 }

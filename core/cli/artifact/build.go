@@ -160,8 +160,8 @@ const schemaBuilt = "fleet.artifact-built/v1"
 // builtDoc is the JSON document with the schema fleet.artifact-built/v1.
 type builtDoc struct {
 	Schema       string `json:"schema"`
-	ID           string `json:"id"`
-	ManifestPath string `json:"manifest"`
+	ID           string `json:"id"`       // the artifact's content hash
+	ManifestPath string `json:"manifest"` // the path of the manifest
 }
 
 // runsOnMachines reports whether a plugin runs on machines. Transport plugins run only on

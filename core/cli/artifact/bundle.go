@@ -65,14 +65,14 @@ const schemaBundle = "fleet.artifact-bundle/v1"
 // bundleDoc is the JSON document with the schema fleet.artifact-bundle/v1.
 type bundleDoc struct {
 	Schema       string `json:"schema"`
-	File         string `json:"file"`
-	SHA256       string `json:"sha256"` // hash of the bundle file
-	AgentVersion string `json:"version"`
-	OS           string `json:"os"`
-	Arch         string `json:"arch"`
-	PlaneURL     string `json:"plane"`
-	CAPin        string `json:"ca_pin"`
-	Image        string `json:"image,omitempty"`
+	File         string `json:"file"`            // the path of the file that was written
+	SHA256       string `json:"sha256"`          // hash of the bundle file
+	AgentVersion string `json:"version"`         // the version of the agent in the file
+	OS           string `json:"os"`              // the operating system, as in GOOS
+	Arch         string `json:"arch"`            // the CPU architecture, as in GOARCH
+	PlaneURL     string `json:"plane"`           // the plane's URL
+	CAPin        string `json:"ca_pin"`          // the pin of the plane's root certificate
+	Image        string `json:"image,omitempty"` // the name of the disk image that the file is for
 }
 
 func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {

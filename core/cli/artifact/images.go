@@ -27,14 +27,14 @@ const schemaImages = "fleet.images/v1"
 // imagesDoc is the JSON document with the schema fleet.images/v1.
 type imagesDoc struct {
 	Schema string     `json:"schema"`
-	Images []imageDoc `json:"images"`
+	Images []imageDoc `json:"images"` // one entry for each disk image
 }
 
 type imageDoc struct {
-	Name    string    `json:"name"`
-	MadeAt  wire.Time `json:"made_at"`
-	MadeBy  string    `json:"by"`
-	Retired bool      `json:"retired"`
+	Name    string    `json:"name"`    // the image's name
+	MadeAt  wire.Time `json:"made_at"` // when the image was made
+	MadeBy  string    `json:"by"`      // who made the image
+	Retired bool      `json:"retired"` // true if the image was retired
 }
 
 func runImages(ctx context.Context, c *factory.Call) error {

@@ -29,9 +29,9 @@ type depotDoc struct {
 
 // keptFiles describes an upload from this workstation that the depot still has.
 type keptFiles struct {
-	BatchID   string    `json:"batch"`
-	SizeBytes int64     `json:"size_bytes"`
-	KeptUntil wire.Time `json:"until"`
+	BatchID   string    `json:"batch"`      // the ID of the batch that the files belong to
+	SizeBytes int64     `json:"size_bytes"` // the size of the files in bytes
+	KeptUntil wire.Time `json:"until"`      // when the files' download URLs expire
 }
 
 const schemaDepot = "fleet.depot/v1"

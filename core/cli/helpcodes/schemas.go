@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"encoding/json"
 	"strings"
+	"sync"
 
 	"fleet.example/fleet/core/command"
 )
@@ -36,6 +37,8 @@ type JSONSchema struct {
 	Description          string                 `json:"description,omitempty"`
 	Types                []string               `json:"type,omitempty"` // empty for any value
 	Const                string                 `json:"const,omitempty"`
+	KnownValues          []string               `json:"x-extensible-enum,omitempty"` // unlike "enum", it allows new values
+	Documents            []string               `json:"x-schemas,omitempty"`         // the schemas that the value can have
 	Format               string                 `json:"format,omitempty"`
 	Encoding             string                 `json:"contentEncoding,omitempty"`
 	Required             []string               `json:"required,omitempty"`
@@ -43,6 +46,15 @@ type JSONSchema struct {
 	AdditionalProperties *JSONSchema            `json:"additionalProperties,omitempty"`
 	Items                *JSONSchema            `json:"items,omitempty"`
 }
+
+// Shapes returns the JSON Schemas by name, without their titles. It parses them on first use, so that other commands
+// start no slower. Callers must not change them.
+var Shapes = sync.OnceValue(func() (all map[string]JSONSchema) {
+	if err := json.Unmarshal([]byte(shapesJSON), &all); err != nil {
+		panic(err) // a test generates the file
+	}
+	return all
+})
 
 // SchemaTopic returns the topic `fleet help schema`.
 func SchemaTopic() command.Topic {
@@ -52,7 +64,14 @@ func SchemaTopic() command.Topic {
 		Text: `fleet help schema NAME prints a document's JSON Schema, and fleet help schema lists all names.
 NAME is the value of the document's "schema" field, such as fleet.machine/v1, or just the middle
 part, such as machine. Later versions may add fields, but never rename a field or change its
-type. With --jsonl, list commands print one item per line.`,
+type. With --jsonl, list commands print one item per line.
+
+Each field has a description. x-extensible-enum lists the known values of a state, kind or code;
+later versions may add more, so handle unknown ones. If a field contains another document,
+x-schemas lists the possible schemas.
+
+Two kinds of line have no "schema" field: output-line, which has "stream", and result, which
+has "exit".`,
 		IndexRows:    func() [][2]string { return namesAndSummaries(schemaTable) },
 		SubtopicPage: renderJSONSchema,
 	}
@@ -64,16 +83,11 @@ func renderJSONSchema(name string) (string, error) {
 		name += "/v1"
 	}
 
-	var all map[string]JSONSchema
-	if err := json.Unmarshal([]byte(shapesJSON), &all); err != nil {
-		return "", err
-	}
-
 	for _, schema := range Schemas() {
 		if schema.Name != name {
 			continue
 		}
-		shape := all[name]
+		shape := Shapes()[name]
 		shape.Dialect = "https://json-schema.org/draft/2020-12/schema"
 		shape.Title = name
 		shape.Description = schema.Summary

@@ -18,8 +18,8 @@ func hostCommand(b installenv.Build) *command.Command {
 // linksDoc is the JSON document with the schema fleet.links/v1.
 type linksDoc struct {
 	Schema   string            `json:"schema"`
-	PlaneURL string            `json:"plane"`
-	Links    []localstate.Link `json:"links"`
+	PlaneURL string            `json:"plane"` // the plane's URL
+	Links    []localstate.Link `json:"links"` // one entry for each linked machine
 }
 
 // loadLinks returns the selected plane, and the links to its machines.

@@ -52,18 +52,18 @@ const schemaApprovals = "fleet.approvals/v1"
 // approvalsDoc is the JSON document with the schema fleet.approvals/v1.
 type approvalsDoc struct {
 	Schema        string            `json:"schema"`
-	Admitted      []approvalDoc     `json:"admitted"`
-	HeldCopies    []waitingCopyDoc  `json:"held"`
+	Admitted      []approvalDoc     `json:"admitted"`        // the copies of the image that were admitted
+	HeldCopies    []waitingCopyDoc  `json:"held"`            // the copies that were not admitted, each with its reason
 	AbsentSerials []string          `json:"absent"`          // the serial numbers in the file that neither wait nor were admitted earlier
-	Error         *wire.ErrorDetail `json:"error,omitempty"` // why the exit code is not 0
+	Error         *wire.ErrorDetail `json:"error,omitempty"` // why the exit code is not 0; absent on success
 }
 
 type approvalDoc struct {
-	Machine    string `json:"machine"`
-	Name       string `json:"name"`
-	Serial     string `json:"serial"`
+	Machine    string `json:"machine"`            // the machine's ID
+	Name       string `json:"name"`               // the machine's name
+	Serial     string `json:"serial"`             // the device's serial number
 	ReplacesID string `json:"replaces,omitempty"` // the ID of the old machine
-	CheckedIn  bool   `json:"checked_in"`
+	CheckedIn  bool   `json:"checked_in"`         // true if the machine checked in before fleet stopped waiting
 	wire.MachineRef
 }
 

@@ -145,15 +145,15 @@ const schemaWaiting = "fleet.waiting/v1"
 // waitingDoc is the JSON document with the schema fleet.waiting/v1.
 type waitingDoc struct {
 	Schema  string           `json:"schema"`
-	Waiting []waitingCopyDoc `json:"waiting"`
+	Waiting []waitingCopyDoc `json:"waiting"` // the copies of images that are waiting for approval
 }
 
 type waitingCopyDoc struct {
-	Code       string `json:"code"`
-	Serial     string `json:"serial"`
-	Model      string `json:"model"`
-	Image      string `json:"image"`
-	HeldReason string `json:"held,omitempty"`
+	Code       string `json:"code"`           // the copy's approval code; free-form
+	Serial     string `json:"serial"`         // the serial number that the device reports
+	Model      string `json:"model"`          // the model that the device reports
+	Image      string `json:"image"`          // the name of the image
+	HeldReason string `json:"held,omitempty"` // why fleet does not admit the copy
 }
 
 func (one imageCopy) doc() waitingCopyDoc {

@@ -14,9 +14,9 @@ import (
 // whoamiDoc is the plane's response plus details that only this workstation knows.
 type whoamiDoc struct {
 	wire.Whoami
-	IdentitySource string   `json:"identity_from,omitempty"`
-	KeySource      string   `json:"key_from,omitempty"`
-	OtherPlaneURLs []string `json:"other_planes,omitempty"`
+	IdentitySource string   `json:"identity_from,omitempty"` // where the identity comes from, in words
+	KeySource      string   `json:"key_from,omitempty"`      // where the SSH key comes from, in words; absent for a token
+	OtherPlaneURLs []string `json:"other_planes,omitempty"`  // the URLs of the other planes that this workstation knows
 }
 
 func whoamiCommand() *command.Command {

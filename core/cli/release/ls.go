@@ -27,7 +27,7 @@ const schemaReleases = "fleet.releases/v1"
 
 type listDoc struct {
 	Schema   string            `json:"schema"`
-	Releases []planner.Summary `json:"releases"`
+	Releases []planner.Summary `json:"releases"` // one entry for each release
 }
 
 func lsCommand(via reach.Reach) *command.Command {

@@ -19,20 +19,20 @@ import (
 // releases.
 type reportedReleasesDoc struct {
 	Schema   string            `json:"schema"`
-	Releases []reportedRelease `json:"releases"`
+	Releases []reportedRelease `json:"releases"` // one entry for each release
 }
 
 type reportedRelease struct {
-	Name     string            `json:"name"`
-	Machines []reportedMachine `json:"machines"`
+	Name     string            `json:"name"`     // the release's name
+	Machines []reportedMachine `json:"machines"` // the machines that report the release
 }
 
 type reportedMachine struct {
-	ID             string `json:"id"`
-	Name           string `json:"name"`
-	Presence       string `json:"presence"`
-	HealthState    string `json:"state,omitempty"` // releasestate.Unhealthy or empty
-	ReleaseVersion string `json:"version"`
+	ID             string `json:"id"`              // the machine's ID
+	Name           string `json:"name"`            // the machine's name
+	Presence       string `json:"presence"`        // whether the machine checks in, as in wire.Machine.Presence
+	HealthState    string `json:"state,omitempty"` // one of "unhealthy", or absent
+	ReleaseVersion string `json:"version"`         // the version that the machine reports
 	wire.MachineRef
 }
 

@@ -23,8 +23,8 @@ const schemaChange = "fleet.release/v1"
 type affectedVersionDoc struct {
 	Schema string `json:"schema"`
 	wire.ReleaseMark
-	DryRun bool             `json:"dry_run,omitempty"`
-	Plan   []planner.Change `json:"plan,omitempty"` // only in a dry run
+	DryRun bool             `json:"dry_run,omitempty"` // true if --dry-run prevented the change
+	Plan   []planner.Change `json:"plan,omitempty"`    // only in a dry run
 }
 
 func newAffectedVersionDoc(mark wire.ReleaseMark) affectedVersionDoc {

@@ -23,14 +23,14 @@ const schemaSync = "fleet.release-sync/v1"
 
 type syncDoc struct {
 	Schema      string               `json:"schema"`
-	DryRun      bool                 `json:"dry_run"`
-	StepResults []release.SyncResult `json:"steps"`
-	Plans       []syncPlan           `json:"plans,omitempty"`
+	DryRun      bool                 `json:"dry_run"`         // true if --dry-run prevented the orders
+	StepResults []release.SyncResult `json:"steps"`           // one entry for each version that needed work
+	Plans       []syncPlan           `json:"plans,omitempty"` // the planned changes for each release
 }
 
 type syncPlan struct {
-	Release string           `json:"release"`
-	Plan    []planner.Change `json:"plan"`
+	Release string           `json:"release"` // the release's name
+	Plan    []planner.Change `json:"plan"`    // the changes, each with its machines
 }
 
 type syncOptions struct {

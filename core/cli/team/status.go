@@ -39,19 +39,19 @@ const schemaTeam = "fleet.team/v1"
 // teamDoc is the JSON document with the schema fleet.team/v1.
 type teamDoc struct {
 	Schema     string `json:"schema"`
-	Dir        string `json:"dir"`
-	PlaneURL   string `json:"plane"`
-	ListNumber int64  `json:"list"`
+	Dir        string `json:"dir"`   // the path of the team's directory
+	PlaneURL   string `json:"plane"` // the plane's URL
+	ListNumber int64  `json:"list"`  // the version number of the member list
 	// AdminFingerprint is the value of --team-admin for a new workstation.
 	AdminFingerprint string `json:"admin"`
 	// ListPin is the value for --team-pin, and ForkBranches lists the other branches if the member list has forked. A team without
 	// a chain has neither.
 	ListPin        teamlist.Digest      `json:"pin,omitempty"`
 	ForkBranches   []teamdir.ForkBranch `json:"fork,omitempty"`
-	People         []teamdir.Person     `json:"people"`
-	Machines       int                  `json:"machines"`
-	IgnoredFiles   []string             `json:"ignored,omitempty"`
-	UnsavedChanges int                  `json:"unsaved"`
+	People         []teamdir.Person     `json:"people"`            // the team's members
+	Machines       int                  `json:"machines"`          // the number of machines in the team
+	IgnoredFiles   []string             `json:"ignored,omitempty"` // a message for each file of the directory that fleet ignores
+	UnsavedChanges int                  `json:"unsaved"`           // the number of changes that are waiting for fleet team save
 	// DirectoryInDepot is true if the depot distributes the directory. UnstoredFiles then counts the files that this
 	// workstation has not uploaded yet.
 	DirectoryInDepot        bool     `json:"in_depot,omitempty"`

@@ -28,10 +28,10 @@ const schemaStolen = "fleet.stolen/v1"
 // stolenDoc is the output of fleet team stolen.
 type stolenDoc struct {
 	Schema      string   `json:"schema"`
-	MemberName  string   `json:"name"`
-	Keys        []string `json:"keys"` // the fingerprints of the removed keys
-	IsFinished  bool     `json:"finished"`
-	ManualSteps []string `json:"manual"`
+	MemberName  string   `json:"name"`     // the member whose keys were stolen
+	Keys        []string `json:"keys"`     // the fingerprints of the removed keys
+	IsFinished  bool     `json:"finished"` // true if every automatic step succeeded
+	ManualSteps []string `json:"manual"`   // the instructions for what you must still do
 }
 
 type stolenOptions struct {

@@ -87,7 +87,7 @@ func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory
 // trustDoc is the JSON document with the schema fleet.trust/v1.
 type trustDoc struct {
 	Schema string               `json:"schema"`
-	Pins   []hostkey.ServerPins `json:"pins"`
+	Pins   []hostkey.ServerPins `json:"pins"` // one entry for each SSH server
 }
 
 // hostKeyIDOf returns the lookup key for a destination's pinned host key.

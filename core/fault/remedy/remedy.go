@@ -23,13 +23,13 @@ const (
 
 // Step is one thing that a person can do.
 type Step struct {
-	Effect Effect `json:"effect"`
+	Effect Effect `json:"effect"` // what the step does, from only looking to removing something
 	// Text is the condition or the purpose of the command. Without a command, it says what to do.
 	Text    string `json:"text,omitempty"`
 	Command string `json:"command,omitempty"` // a line for the shell
 	// WhoToAsk is empty if the caller can do the step on this computer.
 	WhoToAsk string `json:"who,omitempty"`
-	Destroys string `json:"destroys,omitempty"`
+	Destroys string `json:"destroys,omitempty"` // what is lost by the step, in words
 	// NeedsAdmin marks a step for an administrator of the team. Code that knows the caller replaces it with WhoToAsk.
 	NeedsAdmin bool `json:"-"`
 	// CommandHasPlaceholder means that the person must replace a word of the command, such as DIR.

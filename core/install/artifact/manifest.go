@@ -36,28 +36,28 @@ import (
 
 // Manifest describes one artifact. The signature covers its encoded bytes.
 type Manifest struct {
-	Schema  string      `json:"schema"` // wire.SchemaArtifact
-	Version string      `json:"version"`
-	OS      string      `json:"os"`   // as in GOOS
-	Arch    string      `json:"arch"` // as in GOARCH
+	Schema  string      `json:"schema"`  // wire.SchemaArtifact
+	Version string      `json:"version"` // the agent's version
+	OS      string      `json:"os"`      // as in GOOS
+	Arch    string      `json:"arch"`    // as in GOARCH
 	Archive ArchiveInfo `json:"archive"`
 	Files   []File      `json:"files"` // sorted by path
 }
 
 // ArchiveInfo describes the tar.gz file.
 type ArchiveInfo struct {
-	SHA256 string `json:"sha256"`
-	Size   int64  `json:"size"` // bytes
+	SHA256 string `json:"sha256"` // the archive's SHA-256, in hex
+	Size   int64  `json:"size"`   // bytes
 }
 
 // File is one file in the version directory: a regular file with its hash, or a symbolic link to another file
 // in the directory.
 type File struct {
-	Path       string `json:"path"`           // a name without directories
-	Mode       uint32 `json:"mode,omitempty"` // permission bits
-	Size       int64  `json:"size,omitempty"` // bytes
-	SHA256     string `json:"sha256,omitempty"`
-	LinkTarget string `json:"link,omitempty"` // the target of a symbolic link; links have no Mode, Size or SHA256
+	Path       string `json:"path"`             // a name without directories
+	Mode       uint32 `json:"mode,omitempty"`   // permission bits
+	Size       int64  `json:"size,omitempty"`   // bytes
+	SHA256     string `json:"sha256,omitempty"` // the file's SHA-256, in hex; absent for a symbolic link
+	LinkTarget string `json:"link,omitempty"`   // the target of a symbolic link; links have no Mode, Size or SHA256
 }
 
 // Names of the files in an artifact.

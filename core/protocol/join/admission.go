@@ -38,23 +38,25 @@ type Admission struct {
 
 // admissionFile is the JSON form of an Admission.
 type admissionFile struct {
-	Schema               string               `json:"schema"`
-	MachineID            string               `json:"machine"`
-	MachineName          string               `json:"name"`
-	ExpiresAt            wire.Time            `json:"expires_at"`
-	Plane                wire.PlaneEndpoint   `json:"plane"`
-	Gate                 *wire.CredentialGate `json:"gate"`
-	InitialCredential    string               `json:"credential"`
-	AdmitterSignerKey    string               `json:"signer"`
-	SealSecret           string               `json:"secret"`
-	AdmitterAgeRecipient string               `json:"recipient"`
-	OneTimeKeys          oneTimeKeysJSON      `json:"one_time,omitzero"` // released agents skip it
+	Schema            string               `json:"schema"`
+	MachineID         string               `json:"machine"`    // the machine's ID
+	MachineName       string               `json:"name"`       // the machine's name
+	ExpiresAt         wire.Time            `json:"expires_at"` // when the admission expires if no machine has used it
+	Plane             wire.PlaneEndpoint   `json:"plane"`
+	Gate              *wire.CredentialGate `json:"gate"`       // the plane's gate token; null if it has none
+	InitialCredential string               `json:"credential"` // the machine's first credential, a secret
+	AdmitterSignerKey string               `json:"signer"`     // the public SSH key of the user who admitted the machine
+	// SealSecret is the secret that authenticates the machine's keys when it joins.
+	SealSecret string `json:"secret"`
+	// AdmitterAgeRecipient is the public encryption key of the user who admitted the machine.
+	AdmitterAgeRecipient string          `json:"recipient"`
+	OneTimeKeys          oneTimeKeysJSON `json:"one_time,omitzero"` // keys for orders before the join; old agents skip it
 }
 
 type oneTimeKeysJSON struct {
-	Audience      string `json:"audience"`
-	DecryptionKey string `json:"key"`
-	SigningSeed   string `json:"seed"`
+	Audience      string `json:"audience"` // the value that orders must name before the machine has joined
+	DecryptionKey string `json:"key"`      // the secret key that decrypts those orders
+	SigningSeed   string `json:"seed"`     // the secret seed of the machine's one-time signing key
 }
 
 func (f oneTimeKeysJSON) toOneTimeKeys() OneTimeKeys {

@@ -28,9 +28,9 @@ const (
 
 // Actor is the person who has done something on a machine.
 type Actor struct {
-	Name           string `json:"name,omitempty"`
-	NameSource     string `json:"source"`
-	KeyFingerprint string `json:"key,omitempty"` // the fingerprint, with SourceSignature
+	Name           string `json:"name,omitempty"` // the user's name; absent if unknown
+	NameSource     string `json:"source"`         // how the machine learned the name
+	KeyFingerprint string `json:"key,omitempty"`  // the fingerprint, with SourceSignature
 }
 
 // Values of Activity.Kind.
@@ -50,17 +50,17 @@ const (
 // Activity says who has done what. In the agent's record, a line without a kind has the end of the activity with its ID.
 type Activity struct {
 	Schema          string   `json:"schema,omitempty"`
-	SessionOrCopyID string   `json:"id,omitempty"` // of the session or copy
-	Kind            string   `json:"kind,omitempty"`
-	StartedAt       Time     `json:"at,omitzero"`
+	SessionOrCopyID string   `json:"id,omitempty"`   // of the session or copy
+	Kind            string   `json:"kind,omitempty"` // what was done
+	StartedAt       Time     `json:"at,omitzero"`    // when the activity started
 	By              Actor    `json:"by,omitzero"`
-	OrderID         string   `json:"order,omitempty"`
-	Argv            []string `json:"argv,omitempty"` // a command, or an operation with its target
-	ArgvCut         bool     `json:"argv_cut,omitempty"`
-	EndedAt         Time     `json:"ended_at,omitzero"`
-	// Result is "ok", "failed", SessionGone or a value of Session.CutOffReason. It is empty if no end is recorded.
+	OrderID         string   `json:"order,omitempty"`    // the ID of the order that caused the activity
+	Argv            []string `json:"argv,omitempty"`     // a command, or an operation with its target
+	ArgvCut         bool     `json:"argv_cut,omitempty"` // true if Argv is truncated
+	EndedAt         Time     `json:"ended_at,omitzero"`  // when the activity ended; absent if no end is recorded
+	// Result is one of "ok", "failed" and "gone", or a reason as in Session.CutOffReason. It is absent if no end is recorded.
 	Result   string `json:"result,omitempty"`
-	ExitCode *int   `json:"exit,omitempty"`
+	ExitCode *int   `json:"exit,omitempty"` // the command's exit code; absent if none is recorded
 	// WrittenFiles has the paths that a copy has written. MoreFilesCount counts those that did not fit into the record.
 	WrittenFiles   []string `json:"files,omitempty"`
 	MoreFilesCount int      `json:"more_files,omitempty"`
@@ -71,5 +71,5 @@ type Activities struct {
 	Schema string `json:"schema"`
 	// RecordBeginsAt is the time of the record's oldest entry. The machine knows nothing about earlier times.
 	RecordBeginsAt Time       `json:"begins_at,omitzero"`
-	Activities     []Activity `json:"activities"`
+	Activities     []Activity `json:"activities"` // the activities, oldest first
 }

@@ -33,8 +33,8 @@ const MaxAdmissionLifetime = 90 * 24 * time.Hour
 
 // MachineAdmission describes an admission in advance that no machine has used yet.
 type MachineAdmission struct {
-	ExpiresAt Time `json:"expires_at"`
-	Expired   bool `json:"expired"` // by the plane's clock
+	ExpiresAt Time `json:"expires_at"` // when the admission expires if no machine has used it
+	Expired   bool `json:"expired"`    // by the plane's clock
 }
 
 // Values of AdmitAnswer.Status.

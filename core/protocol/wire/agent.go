@@ -48,6 +48,7 @@ const (
 
 // States of the machine's credential. The agent derives them from the plane's answers to its last
 // check-ins.
+// These are the values of AgentStatus.CredentialState and Identity.CredentialState.
 const (
 	CredentialOK           = "ok"
 	CredentialUnproven     = "unproven"     // the plane has not accepted the credential yet
@@ -64,14 +65,14 @@ const SchemaIdentity = "fleet.identity/v1"
 // last confirmed the machine record. fleet uses it to verify that it reached the right machine (R5).
 type Identity struct {
 	Schema               string           `json:"schema"`
-	MachineID            string           `json:"machine"` // the machine ID; empty if there is no credential
-	OSAccount            string           `json:"account"` // the OS account that agentd runs as
-	UID                  int              `json:"uid"`
+	MachineID            string           `json:"machine"`    // the machine ID; empty if there is no credential
+	OSAccount            string           `json:"account"`    // the OS account that agentd runs as
+	UID                  int              `json:"uid"`        // the numeric ID of the agent's account
 	Hostname             string           `json:"host"`       // the host name
 	PlaneURL             string           `json:"plane"`      // the plane's URL
-	CredentialState      string           `json:"credential"` // one of the CredentialState constants
-	CredentialGeneration int64            `json:"generation"`
-	ConfirmedRow         *ConfirmedRecord `json:"row"` // null until a check-in has succeeded
+	CredentialState      string           `json:"credential"` // the state of the machine's credential
+	CredentialGeneration int64            `json:"generation"` // the generation of the machine's credential
+	ConfirmedRow         *ConfirmedRecord `json:"row"`        // null until a check-in has succeeded
 	// OrderAudience is the value that an order must have in its "audience" field for this machine to accept it
 	// (R37).
 	OrderAudience string `json:"order_audience"`
@@ -81,18 +82,18 @@ type Identity struct {
 	// SigningKey is the public key with which the machine signs what it says (R37). If it is empty although
 	// OrderRecipientKey is not, the agent signs nothing.
 	SigningKey   string `json:"signing_key,omitempty"`
-	AgentVersion string `json:"version"` // the version of agentd
-	Level        Level  `json:"level,omitempty"`
+	AgentVersion string `json:"version"`         // the version of agentd
+	Level        Level  `json:"level,omitempty"` // the agent's protocol level, which grows with new features
 	// ForwardsToHosts means that PathForward accepts a target of the form HOST:PORT.
 	ForwardsToHosts bool `json:"forwards_to_hosts,omitempty"`
 }
 
 // ConfirmedRecord identifies the machine's record, as confirmed by the plane in the last successful check-in.
 type ConfirmedRecord struct {
-	MachineID   string  `json:"machine"`
-	ConfirmedAt Time    `json:"confirmed_at"`
-	AgeS        float64 `json:"age_s"` // the time since ConfirmedAt
-	Fresh       bool    `json:"fresh"` // AgeS is at most two check-in intervals plus 20 seconds
+	MachineID   string  `json:"machine"`      // the machine's ID
+	ConfirmedAt Time    `json:"confirmed_at"` // when the plane last confirmed the record
+	AgeS        float64 `json:"age_s"`        // the time since ConfirmedAt
+	Fresh       bool    `json:"fresh"`        // AgeS is at most two check-in intervals plus 20 seconds
 	// FirstCheckInPending is true while the agent's first check-in since its start is under way. Fresh then says nothing
 	// about the plane.
 	FirstCheckInPending bool `json:"first_check,omitempty"`
@@ -110,31 +111,31 @@ type AgentStatus struct {
 	Version              string `json:"version"`            // the version of agentd
 	ArtifactHash         string `json:"artifact,omitempty"` // content hash of the running version
 	PID                  int    `json:"pid"`                // 0 if agentd is not running
-	StartedAt            *Time  `json:"started_at"`
-	PlaneURL             string `json:"plane"`      // the plane's URL
-	CredentialState      string `json:"credential"` // one of the CredentialState constants
-	CredentialGeneration int64  `json:"generation"`
+	StartedAt            *Time  `json:"started_at"`         // when agentd started; null if it is not running
+	PlaneURL             string `json:"plane"`              // the plane's URL
+	CredentialState      string `json:"credential"`         // the state of the machine's credential
+	CredentialGeneration int64  `json:"generation"`         // the generation of the machine's credential
 
-	CredentialKind string `json:"credential_kind"` // KindBearer or KindMTLS
+	CredentialKind string `json:"credential_kind"` // how the machine authenticates to the plane
 	CertExpiresAt  *Time  `json:"expires_at"`      // when the client certificate expires; null if there is none
 
 	LastCheckIn *LastCheckIn `json:"last_check"` // null if agentd has sent no check-in since it started
 	// PlaneTime is the present by the plane's clock. It is omitted until the plane has answered.
 	PlaneTime *Time     `json:"plane_time,omitempty"`
-	Blockers  []Blocker `json:"blockers"`
-	Probed    bool      `json:"probed"` // the probes have finished; until then, Blockers may be incomplete
+	Blockers  []Blocker `json:"blockers"` // the problems and warnings that the agent has found
+	Probed    bool      `json:"probed"`   // the probes have finished; until then, Blockers may be incomplete
 	// FailedProbes names the probes that returned no result in the last run. Older agents omit it.
 	FailedProbes []string `json:"failed_probes,omitempty"`
 
-	// These fields count active work, which can defer an update (R4).
+	// ActiveSessions counts the running sessions. Like the next three kinds of work, they can defer an update (R4).
 	ActiveSessions int `json:"sessions"`
 	ActiveForwards int `json:"forwards,omitempty"`   // the number of forwarded connections
 	ActiveCopies   int `json:"copies,omitempty"`     // the number of copies, file reads and file writes in progress
 	BusyWorkspaces int `json:"workspaces,omitempty"` // workspaces that are being created, prepared or removed
 
-	Draining   bool   `json:"draining"` // the agent starts no new sessions
-	DataDir    string `json:"data_dir"`
-	SocketPath string `json:"socket"`
+	Draining   bool   `json:"draining"`         // the agent starts no new sessions
+	DataDir    string `json:"data_dir"`         // the agent's data directory
+	SocketPath string `json:"socket"`           // the path of the agent's socket
 	ListenAddr string `json:"listen,omitempty"` // address of the loopback port, if the agent serves one
 }
 
@@ -152,14 +153,14 @@ func (s *AgentStatus) RestartedSince(before *AgentStatus) bool {
 
 // LastCheckIn is the result of the agent's most recent check-in with the plane.
 type LastCheckIn struct {
-	At        Time    `json:"at"`
-	AgeS      float64 `json:"age_s"` // the time since At, unaffected by changes to the wall clock
-	OK        bool    `json:"ok"`
+	At        Time    `json:"at"`              // when the check-in was sent
+	AgeS      float64 `json:"age_s"`           // the time since At, unaffected by changes to the wall clock
+	OK        bool    `json:"ok"`              // true if the check-in succeeded
 	Error     string  `json:"error,omitempty"` // contains no secret
 	URL       string  `json:"url,omitempty"`   // the URL that the check-in was sent to (the plane's main or mutual TLS address)
 	NextInS   float64 `json:"next_in_s"`       // the time from At to the next check-in
 	IntervalS float64 `json:"interval_s"`      // the interval at which the machine sends check-ins
-	LastOKAt  *Time   `json:"ok_at"`           // when a check-in last succeeded
+	LastOKAt  *Time   `json:"ok_at"`           // when a check-in last succeeded; null if none has
 }
 
 // MintTokenRequest is the body of POST /v1/tokens, which creates an API token. The agent serves this path only on mint.sock.

@@ -27,14 +27,14 @@ const ActionAuditPrune = "audit.prune"
 // Hash is the SHA-256 of the 32 bytes that PrevHash encodes, followed by CanonicalJSON().
 // The PrevHash of the first entry is AuditGenesis.
 type AuditEntry struct {
-	Seq      uint64            `json:"seq"` // from 1, without gaps
-	At       HashedTime        `json:"at"`
-	Actor    string            `json:"actor"`   // person:dana, token:ci, machine:m_…, local:init
-	Action   string            `json:"action"`  // machine.admit, machine.delete, …
-	Subject  string            `json:"subject"` // what the action changed
-	Detail   map[string]string `json:"detail,omitempty"`
-	PrevHash string            `json:"prev"` // the Hash of the previous entry
-	Hash     string            `json:"hash"`
+	Seq      uint64            `json:"seq"`              // from 1, without gaps
+	At       HashedTime        `json:"at"`               // when the action happened
+	Actor    string            `json:"actor"`            // person:dana, token:ci, machine:m_…, local:init
+	Action   string            `json:"action"`           // what happened
+	Subject  string            `json:"subject"`          // what the action changed
+	Detail   map[string]string `json:"detail,omitempty"` // more about the action; the keys depend on Action
+	PrevHash string            `json:"prev"`             // the Hash of the previous entry
+	Hash     string            `json:"hash"`             // the SHA-256 of the previous hash and this entry, in hex
 }
 
 // AuditGenesis is the value of AuditEntry.PrevHash in the first entry, which has no predecessor.
@@ -64,22 +64,22 @@ func (e AuditEntry) CanonicalJSON() []byte {
 // Audit is the response to GET /v1/audit. It lists the matching entries by sequence number.
 type Audit struct {
 	Schema  string       `json:"schema"`
-	Head    AuditHead    `json:"head"` // the last entry of the whole log, even if the request did not select it
-	Entries []AuditEntry `json:"entries"`
+	Head    AuditHead    `json:"head"`    // the last entry of the whole log, even if the request did not select it
+	Entries []AuditEntry `json:"entries"` // the matching entries, by sequence number
 }
 
 // AuditHead names the last entry of the audit log.
 type AuditHead struct {
-	Seq  uint64 `json:"seq"`
-	Hash string `json:"hash"`
+	Seq  uint64 `json:"seq"`  // the entry's sequence number
+	Hash string `json:"hash"` // the entry's hash, in hex
 }
 
 // AuditVerifyResult is the result of `fleet audit verify`.
 type AuditVerifyResult struct {
 	Schema     string     `json:"schema"`
-	OK         bool       `json:"ok"`
+	OK         bool       `json:"ok"` // true if the hash chain is intact
 	Head       AuditHead  `json:"head"`
 	HeadBefore *AuditHead `json:"before"` // the Head of this workstation's previous verification; null on the first run
-	// LastRemoved is the last pruned entry, if the plane's operator has pruned the log.
+	// LastRemoved is the last pruned entry. It is absent unless the plane's operator has pruned the log.
 	LastRemoved *AuditHead `json:"removed,omitempty"`
 }

@@ -105,22 +105,22 @@ const (
 // Batch describes the orders of one submission and of its retries.
 type Batch struct {
 	Schema      string      `json:"schema,omitempty"`
-	ID          string      `json:"id"`
-	Submitter   string      `json:"submitter"`
+	ID          string      `json:"id"`              // the batch's ID, which is unique for its submitter
+	Submitter   string      `json:"submitter"`       // the user who owns the batch
 	Actor       string      `json:"actor,omitempty"` // of its first order; see OrderRecord.Actor
-	State       string      `json:"state"`
-	Pacing      Pacing      `json:"pacing,omitzero"`
-	Size        int         `json:"size"` // see BatchSubmission.Size; at least Counts.All
-	Round       int         `json:"round"`
-	SubmittedAt Time        `json:"submitted_at"`
-	EndedAt     *Time       `json:"ended_at"` // when the last order ended; null until then
+	State       string      `json:"state"`           // the state of the batch as a whole
+	Pacing      Pacing      `json:"pacing,omitzero"` // the limits with which the plane starts the orders
+	Size        int         `json:"size"`            // the number of machines, including any whose order never arrived
+	Round       int         `json:"round"`           // the number of retries; 0 for the first submission
+	SubmittedAt Time        `json:"submitted_at"`    // when the batch was first submitted
+	EndedAt     *Time       `json:"ended_at"`        // when the last order ended; null until then
 	Counts      BatchCounts `json:"counts"`
-	About       *BatchAbout `json:"about,omitempty"`
+	About       *BatchAbout `json:"about,omitempty"` // what the batch is for; absent if the submitter did not say
 
 	// fleet fills in the following fields. The plane never sees a command.
-	Argv       []Exact       `json:"argv,omitempty"`
+	Argv       []Exact       `json:"argv,omitempty"`   // the command and its arguments; absent if fleet does not know them
 	ScriptName string        `json:"script,omitempty"` // the name of the script; Argv[1:] are its arguments
-	Orders     []OrderRecord `json:"orders,omitempty"`
+	Orders     []OrderRecord `json:"orders,omitempty"` // the batch's orders
 	// TeamRecords has the team's records of the orders, the oldest first.
 	TeamRecords []BatchRecord `json:"records,omitempty"`
 }
@@ -150,30 +150,30 @@ type BatchRecord struct {
 	SignerName     string  `json:"signer"`            // the member's name
 	KeyFingerprint string  `json:"key"`               // the fingerprint
 	KeyRemoved     bool    `json:"removed,omitempty"` // the team has removed the key since
-	SignedAt       Time    `json:"signed_at"`
-	Argv           []Exact `json:"argv"`
+	SignedAt       Time    `json:"signed_at"`         // when the submission was signed
+	Argv           []Exact `json:"argv"`              // the command and its arguments
 	// OptionFlags has the flags that shaped the orders, as words of a command line. Variables and files have only their names.
 	OptionFlags []string `json:"options,omitempty"`
 	// SelectorFlags has the flags that chose the machines. It is empty if they were named.
 	SelectorFlags []string         `json:"selector,omitempty"`
-	Scripts       []RecordedScript `json:"scripts,omitempty"`
+	Scripts       []RecordedScript `json:"scripts,omitempty"` // the scripts of the submission
 	// Unconfirmed counts the orders that are done, but whose machines have not signed that they ran this work.
 	Unconfirmed int `json:"unconfirmed,omitempty"`
 }
 
 // RecordedScript is a script of a BatchRecord.
 type RecordedScript struct {
-	Phase string `json:"phase"` // PhaseScript, PhaseVerify or PhaseUndo
-	Name  Exact  `json:"name"`
-	Text  Exact  `json:"text"`
+	Phase string `json:"phase"` // one of "script", "verify" and "undo"
+	Name  Exact  `json:"name"`  // the script's file name
+	Text  Exact  `json:"text"`  // the script's contents
 }
 
 // BatchCounts counts the current order of each machine of a batch.
 type BatchCounts struct {
-	All       int `json:"all"`
-	Succeeded int `json:"succeeded"`
-	Failed    int `json:"failed"` // see OrderRecord.Failed
-	Silent    int `json:"silent"` // see OrderRecord.Silent; such an order can also have a result
+	All       int `json:"all"`       // the number of machines with an order
+	Succeeded int `json:"succeeded"` // the number of orders that exited with 0
+	Failed    int `json:"failed"`    // the number that ended without success, and were not cancelled
+	Silent    int `json:"silent"`    // see OrderRecord.Silent; such an order can also have a result
 	// States counts by OrderRecord.State, and ByExitCode counts the orders that are done by their exit codes.
 	States     map[string]int `json:"states"`
 	ByExitCode map[int]int    `json:"exits"`

@@ -116,13 +116,13 @@ func isLowerAlnum(s string, max int) bool {
 	return true
 }
 
-// Values of Lifecycle.State.
+// Values of Lifecycle.State and MachineLifecycle.LastSaidState.
 const (
 	ReportedRunning  = "running"
 	ReportedStopping = "stopping" // sent in the last check-in before agentd exits
 )
 
-// Values of Lifecycle.StopReason: why agentd stops (R11).
+// Values of Lifecycle.StopReason and MachineLifecycle.Reason: why agentd stops (R11).
 const (
 	ReasonPerson    = "person"    // a person stopped the agent
 	ReasonUpdate    = "update"    // an update or a rollback starts another version
@@ -183,7 +183,7 @@ type CheckBody struct {
 // Capacity describes a machine's resources and load. Values are rounded, so that an idle machine sends the
 // same body with every check-in.
 type Capacity struct {
-	CPUs        int     `json:"cpus"`
+	CPUs        int     `json:"cpus"`              // the number of logical processors
 	Load        float64 `json:"load"`              // the five-minute load average
 	MemoryBytes int64   `json:"memory_free_bytes"` // memory that new processes can use
 	DiskBytes   int64   `json:"disk_free_bytes"`   // free space for the data directory

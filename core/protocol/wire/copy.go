@@ -121,9 +121,9 @@ const SchemaCopy = "fleet.copy/v1"
 
 // CopyProblem describes why a file or directory was not copied.
 type CopyProblem struct {
-	Path    Bytes  `json:"path"` // the path on the computer where the problem occurred
-	Code    string `json:"code"`
-	Message string `json:"message"`
+	Path    Bytes  `json:"path"`    // the path on the computer where the problem occurred
+	Code    string `json:"code"`    // the error's code, which fleet help code explains
+	Message string `json:"message"` // the error's text, which can change between versions
 }
 
 // CopyResult is the result of fleet cp.
@@ -132,12 +132,12 @@ type CopyResult struct {
 	FirstSource         Bytes         `json:"source"`            // the first argument of fleet cp, as the person typed it
 	Sources             []Bytes       `json:"sources,omitempty"` // all sources, if there are several
 	Destination         Bytes         `json:"destination"`       // the last argument of fleet cp, as the person typed it
-	Files               int64         `json:"files"`
-	Directories         int64         `json:"directories"`
-	Symlinks            int64         `json:"symlinks"`
-	Bytes               int64         `json:"bytes"`      // the size of all copied files
-	KeptFromResumeBytes int64         `json:"kept_bytes"` // the part of Bytes that an interrupted attempt had already copied
-	Failed              int64         `json:"failed"`     // the number of files and directories that were not copied
-	Problems            []CopyProblem `json:"problems"`   // up to 1000 of the files and directories that were not copied
-	ElapsedS            float64       `json:"elapsed_s"`
+	Files               int64         `json:"files"`             // the number of regular files copied
+	Directories         int64         `json:"directories"`       // the number of directories copied
+	Symlinks            int64         `json:"symlinks"`          // the number of symbolic links copied
+	Bytes               int64         `json:"bytes"`             // the size of all copied files
+	KeptFromResumeBytes int64         `json:"kept_bytes"`        // the part of Bytes that an interrupted attempt had already copied
+	Failed              int64         `json:"failed"`            // the number of files and directories that were not copied
+	Problems            []CopyProblem `json:"problems"`          // up to 1000 of the files and directories that were not copied
+	ElapsedS            float64       `json:"elapsed_s"`         // the duration of the copy in seconds
 }

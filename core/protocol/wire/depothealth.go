@@ -5,10 +5,10 @@ const DepotWarnPercent = 75
 
 // DepotSpace is the response of a healthy depot to GET /healthz.
 type DepotSpace struct {
-	UsedPercent int `json:"used_percent"`
+	UsedPercent int `json:"used_percent"` // how much of the depot's limit is used, in percent
 	// LowOnDisk means that the disk is nearly full, even if the depot stores little.
 	LowOnDisk   bool `json:"low_on_disk,omitempty"`
-	LowOnInodes bool `json:"low_on_inodes,omitempty"`
+	LowOnInodes bool `json:"low_on_inodes,omitempty"` // true if the disk will soon refuse new files
 }
 
 // IsNearlyFull reports whether the space needs attention.
@@ -18,7 +18,7 @@ func (s DepotSpace) IsNearlyFull() bool {
 
 // DepotHealth is what a plane knows about the depot on its own host.
 type DepotHealth struct {
-	// Failure is empty unless the depot has failed for a minute. DepotSpace then has the last known values.
+	// Failure is absent unless the depot has failed for a minute. The other fields then have the last known values.
 	Failure string `json:"failure,omitempty"`
 	DepotSpace
 }

@@ -5,8 +5,8 @@ const PatchSubcommand = "patch"
 
 // OrderDownload says how far the files of an order have arrived on its machine.
 type OrderDownload struct {
-	ReceivedBytes int64 `json:"received_bytes"`
-	SizeBytes     int64 `json:"size_bytes"`
+	ReceivedBytes int64 `json:"received_bytes"` // the number of bytes that have arrived
+	SizeBytes     int64 `json:"size_bytes"`     // the size of the whole download in bytes
 	// StuckReason says why the last attempt has brought nothing. It is a code, because the plane must not learn where the
 	// depot is.
 	StuckReason string `json:"stuck,omitempty"`
@@ -28,9 +28,9 @@ func (d OrderDownload) Percent() int {
 
 // MissingOutput says why fleet does not have all output of an order, and how to get it.
 type MissingOutput struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
-	Hint    string `json:"hint"`
+	Code    string `json:"code"`    // the reason's code, which fleet help code explains
+	Message string `json:"message"` // the reason, in words
+	Hint    string `json:"hint"`    // how to get the output
 	// LostBytes is the total size of the gaps in the output that fleet did get.
 	LostBytes int64 `json:"lost_bytes,omitempty"`
 	// StdoutComplete means that the gaps are known to be only in standard error.

@@ -87,11 +87,11 @@ type EnrollRequest struct {
 // EnrollReport is what a machine says about itself before a person approves it. It
 // is for display and proves nothing.
 type EnrollReport struct {
-	Host           string `json:"host"`    // the host name
-	Account        string `json:"account"` // the OS account that agentd runs as
-	OS             string `json:"os"`      // as in GOOS
-	Arch           string `json:"arch"`    // as in GOARCH
-	Version        string `json:"version"`
+	Host           string `json:"host"`                      // the host name
+	Account        string `json:"account"`                   // the OS account that agentd runs as
+	OS             string `json:"os"`                        // as in GOOS
+	Arch           string `json:"arch"`                      // as in GOARCH
+	Version        string `json:"version"`                   // the agent's version
 	Scope          string `json:"scope"`                     // user | system
 	ServiceManager string `json:"service_manager,omitempty"` // a plugin's name, such as systemd
 }
@@ -151,12 +151,12 @@ const (
 // Enrollment describes a machine that waits for approval.
 type Enrollment struct {
 	Schema            string       `json:"schema"`
-	Code              string       `json:"code"`
+	Code              string       `json:"code"`     // the code that a user must approve; free-form
 	Unproven          bool         `json:"unproven"` // always true, as a reminder that Report is unverified
 	Report            EnrollReport `json:"report"`
-	RequestedAt       Time         `json:"requested_at"`
-	ExpiresAt         Time         `json:"expires_at"`
-	SealedAudienceKey []byte       `json:"sealed_address,omitempty"` // from the EnrollRequest
+	RequestedAt       Time         `json:"requested_at"`             // when the machine asked for approval
+	ExpiresAt         Time         `json:"expires_at"`               // when the code expires
+	SealedAudienceKey []byte       `json:"sealed_address,omitempty"` // the machine's encryption key, protected from the plane
 }
 
 // EnrollDenied is the value of Enrolled.Status after a denial.
@@ -166,9 +166,9 @@ const EnrollDenied = "denied"
 // set after an approval.
 type Enrolled struct {
 	Schema  string       `json:"schema"`
-	Status  string       `json:"status"` // AdmitNew, AdmitReplaced, AdmitSame or EnrollDenied
-	Machine string       `json:"machine,omitempty"`
-	Name    string       `json:"name,omitempty"`
-	Owner   string       `json:"owner,omitempty"`
+	Status  string       `json:"status"`            // AdmitNew, AdmitReplaced, AdmitSame or EnrollDenied
+	Machine string       `json:"machine,omitempty"` // the machine's ID; absent after a denial
+	Name    string       `json:"name,omitempty"`    // the machine's name; absent after a denial
+	Owner   string       `json:"owner,omitempty"`   // the user who owns the machine; absent after a denial
 	Report  EnrollReport `json:"report"`
 }

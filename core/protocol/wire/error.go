@@ -26,8 +26,8 @@ type Error struct {
 
 // ErrorDetail says why a request was refused.
 type ErrorDetail struct {
-	Code           string   `json:"code"`
-	Message        string   `json:"message,omitempty"`
+	Code           string   `json:"code"`              // the error's code, which fleet help code explains
+	Message        string   `json:"message,omitempty"` // the error's text, which can change between versions
 	Hint           string   `json:"hint,omitempty"`    // what a person can do about it
 	Machine        string   `json:"machine,omitempty"` // the ID of the credential's machine; set only for CodeRevoked and CodeBehind
 	DeletedMachine *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
@@ -43,16 +43,16 @@ const SchemaError = "fleet.error/v1"
 // fails.
 type CLIError struct {
 	Schema string         `json:"schema"`
-	Error  CLIErrorDetail `json:"error"`
+	Error  CLIErrorDetail `json:"error"` // why the command failed
 }
 
 // CLIErrorDetail describes an error. It contains the exit code, because a shell hides the exit
 // codes of all programs in a pipeline except the last.
 type CLIErrorDetail struct {
-	Code     string `json:"code"`
-	Message  string `json:"message"`
-	Hint     string `json:"hint,omitempty"`
-	ExitCode int    `json:"exit"`
+	Code     string `json:"code"`           // the error's code, which fleet help code explains
+	Message  string `json:"message"`        // the error's text, which can change between versions
+	Hint     string `json:"hint,omitempty"` // what to do about the error
+	ExitCode int    `json:"exit"`           // the exit code for this error; see fleet help exit-codes
 }
 
 // SchemaNote is the schema of Note.
@@ -61,7 +61,7 @@ const SchemaNote = "fleet.note/v1"
 // Note is a warning or a remark that fleet writes to standard error with --json or --jsonl.
 type Note struct {
 	Schema  string `json:"schema"`
-	Message string `json:"message"`
+	Message string `json:"message"` // the text of the note, which can change between versions
 	// MachineID and MachineName are set if the note comes from the work on one of several machines.
 	MachineID   string `json:"machine_id,omitempty"`
 	MachineName string `json:"machine_name,omitempty"`

@@ -69,7 +69,7 @@ type Events struct {
 	// CoverageByMachine has an entry, by machine ID, for each requested machine that the plane knows. It is absent in the
 	// output of fleet events, and if the plane is too old to send it.
 	CoverageByMachine map[string]EventCoverage `json:"coverage,omitzero"`
-	Events            []Event                  `json:"events"`
+	Events            []Event                  `json:"events"` // the events, earliest first
 }
 
 // EventCoverage says for which time the plane knows whether a machine was online. Outside that time, a lack of events means
@@ -94,15 +94,16 @@ type EventCoverage struct {
 type Event struct {
 	// Schema is "fleet.event/v1" on a line of fleet events --jsonl. It is absent inside a list.
 	Schema  string `json:"schema,omitempty"`
-	At      Time   `json:"at"`
+	At      Time   `json:"at"`      // when the change happened, or the period began
 	Machine string `json:"machine"` // an ID; empty for EventPlaneDown
 	Name    string `json:"name"`    // the machine's present or last name
+	// Kind is what happened; absent, unhealthy, blocked and plane_down are periods, and the others are changes.
 	Kind    string `json:"kind"`
-	Detail  string `json:"detail"`
+	Detail  string `json:"detail"`   // more about the event, in words; can be empty
 	EndedAt *Time  `json:"ended_at"` // null for a change, and while a period lasts
 	// DurationS is the length of a period so far, in seconds. It is null for a change.
 	DurationS *int64 `json:"duration_s"`
-	// MachineID and MachineName equal Machine and Name. Only fleet sets them (see MachineRef).
+	// MachineID and MachineName equal Machine and Name. They are set only by fleet, not by the plane.
 	MachineID   *string `json:"machine_id,omitempty"`
 	MachineName *string `json:"machine_name,omitempty"`
 }

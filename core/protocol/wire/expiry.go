@@ -28,10 +28,10 @@ const HeaderRootReplaced = "Fleet-Root-Replaced"
 
 // Expiry is a certificate of the plane or a token that expires soon, or a certificate that has expired.
 type Expiry struct {
-	Kind      string `json:"kind"`
+	Kind      string `json:"kind"`           // what expires
 	Name      string `json:"name,omitempty"` // the name of a token
-	ExpiresAt Time   `json:"expires_at"`
-	Expired   bool   `json:"expired"`
+	ExpiresAt Time   `json:"expires_at"`     // when it expires
+	Expired   bool   `json:"expired"`        // true if it has already expired
 }
 
 // Summary returns one line for a person.

@@ -48,9 +48,9 @@ type MachineGroupCounts struct {
 
 // MachineGroupCount is a group of machines that have the same values in the columns of MachineGroupCounts.ByColumns.
 type MachineGroupCount struct {
-	ValuesByColumn map[string]string `json:"values"` // by column; a column in which the machines have no value is omitted
-	Machines       int               `json:"machines"`
-	Present        int               `json:"present"` // how many of the machines are present
+	ValuesByColumn map[string]string `json:"values"`   // by column; a column in which the machines have no value is omitted
+	Machines       int               `json:"machines"` // the number of machines in the group
+	Present        int               `json:"present"`  // how many of the machines are present
 }
 
 // ParseFactConditions reads conditions on facts, k=v or k!=v, one on each line. Commas do not separate them as in

@@ -19,22 +19,23 @@ type Dismissal struct {
 // Dismissed counts the orders that needed attention until a Dismissal.
 type Dismissed struct {
 	Schema string `json:"schema"`
-	Orders int    `json:"orders"`
+	Orders int    `json:"orders"` // the number of dismissed orders
 }
 
 // FailedBatch sums up the failed orders of one batch that need attention.
 type FailedBatch struct {
-	Submitter string `json:"submitter"`
-	ID        string `json:"id"`
+	Submitter string `json:"submitter"` // the user who owns the batch
+	ID        string `json:"id"`        // the batch's ID
 	// IsSingleOrders means that ID names orders that are in no batch, so that nobody can retry them.
-	IsSingleOrders   bool             `json:"single,omitempty"`
-	Kind             string           `json:"kind,omitempty"` // see BatchAbout
+	IsSingleOrders bool   `json:"single,omitempty"`
+	Kind           string `json:"kind,omitempty"` // what the batch is for
+	// Release is the version that the batch installs; absent if it is not for a release.
 	Release          *ReleaseMark     `json:"release,omitempty"`
-	Count            int              `json:"count"`
+	Count            int              `json:"count"`                 // the number of failed orders that need attention
 	Retrying         int              `json:"retrying,omitempty"`    // how many of the orders have a retry on its way
 	NotAllowed       int              `json:"not_allowed,omitempty"` // how many were refused with OrderNotAllowed
 	LackFetchedFiles int              `json:"lack_files,omitempty"`  // how many have succeeded with the warning OrderFetchFailed
-	VoidedByRestore  int              `json:"voided,omitempty"`      // how many were cancelled by a restore: see IsVoidedByRestore
+	VoidedByRestore  int              `json:"voided,omitempty"`      // how many of them a restore of the plane cancelled
 	FirstMachines    []MachineSortKey `json:"first"`                 // up to MaxOverviewNames of the machines
 	EndedAt          Time             `json:"ended_at"`              // of the latest failure
 }

@@ -99,11 +99,11 @@ type FileInfo struct {
 	Schema string `json:"schema,omitempty"`
 	Name   Bytes  `json:"name"`           // the last element of the path
 	Path   Bytes  `json:"path,omitempty"` // the absolute path; omitted in directory listings
-	Type   string `json:"type"`
-	Size   int64  `json:"size"` // in bytes
-	Mode   string `json:"mode"` // octal, with setuid, setgid and sticky: 0644, 4755
-	UID    int    `json:"uid"`
-	GID    int    `json:"gid"`
+	Type   string `json:"type"`           // the type of the file
+	Size   int64  `json:"size"`           // in bytes
+	Mode   string `json:"mode"`           // free-form octal, with setuid, setgid and sticky: 0644, 4755
+	UID    int    `json:"uid"`            // the numeric ID of the file's owner
+	GID    int    `json:"gid"`            // the numeric ID of the file's group
 	// User and Group are the names that correspond to UID and GID. They are omitted if the lookup fails.
 	User  string `json:"user,omitempty"`
 	Group string `json:"group,omitempty"`
@@ -124,7 +124,7 @@ type DirListingLine struct {
 // DirListing is the listing of a directory that `fleet file ls --json` prints.
 type DirListing struct {
 	Schema  string     `json:"schema"`
-	Machine string     `json:"machine"`
-	Path    Bytes      `json:"path"`
-	Files   []FileInfo `json:"files"`
+	Machine string     `json:"machine"` // the machine's ID
+	Path    Bytes      `json:"path"`    // the path of the directory
+	Files   []FileInfo `json:"files"`   // the directory's entries
 }

@@ -19,10 +19,10 @@ const SchemaForward = "fleet.forward/v1"
 // PortForward describes a port forward that `fleet forward` has opened between this computer and a machine.
 type PortForward struct {
 	Schema     string `json:"schema"`
-	Machine    string `json:"machine"`
-	ListenAddr string `json:"listen"` // the local address and port
-	ListenPort int    `json:"port"`   // the local port
-	Target     string `json:"target"` // a port number or socket path on the machine
+	Machine    string `json:"machine"` // the machine's ID
+	ListenAddr string `json:"listen"`  // the local address and port
+	ListenPort int    `json:"port"`    // the local port
+	Target     string `json:"target"`  // a port number or socket path on the machine
 	// Reverse is true if the machine listens and the target is on this computer. If the listener is a UNIX
 	// socket, "listen" holds its path and "port" is 0.
 	Reverse bool `json:"reverse,omitempty"`

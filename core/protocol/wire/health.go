@@ -21,7 +21,8 @@ type HealthChecks struct {
 
 // HealthCheck is the last result of one file.
 type HealthCheck struct {
-	Name                string `json:"name"`
+	Name string `json:"name"` // the check's name
+	// State is the result; ok, warning, critical and unknown stand for the exit codes 0 to 3.
 	State               string `json:"state"`
 	NoExitCodeReason    string `json:"reason,omitempty"` // why the file has no exit code of a Nagios plugin
 	ConsecutiveFailures int    `json:"failures"`         // how many runs in a row were not HealthOK

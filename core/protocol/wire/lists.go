@@ -34,8 +34,8 @@ const (
 // MachineSortKey is the position of a machine in a list that is sorted by name and ID. The zero value
 // comes before all machines.
 type MachineSortKey struct {
-	Name string `json:"name"`
-	ID   string `json:"id"`
+	Name string `json:"name"` // the machine's name
+	ID   string `json:"id"`   // the machine's ID
 }
 
 // Compare returns a negative number if k comes before other, and 0 if they are equal.
@@ -60,8 +60,8 @@ func MayBeMachineIDPrefix(s string) bool {
 // Words is the sorted list of completions that PathNames and PathLabels return.
 type Words struct {
 	Schema string   `json:"schema"`
-	More   bool     `json:"more"` // the list of completions was truncated
-	Words  []string `json:"words"`
+	More   bool     `json:"more"`  // the list of completions was truncated
+	Words  []string `json:"words"` // the completions, sorted
 }
 
 // ResolveRequest is the body of POST /v1/resolve.
@@ -74,27 +74,27 @@ type ResolveRequest struct {
 // Resolved is the response to a ResolveRequest. Unknown and ambiguous names are omitted.
 type Resolved struct {
 	Schema string         `json:"schema"`
-	Found  []ResolvedWord `json:"found"`
+	Found  []ResolvedWord `json:"found"` // one entry for each word that names exactly one machine
 }
 
 // ResolvedWord pairs a requested ID, name or name prefix with the matching machine.
 type ResolvedWord struct {
-	Word    string          `json:"word"`
-	Signers *MachineSigners `json:"signers,omitempty"` // only if the request asks for them
+	Word    string          `json:"word"`              // the ID, name or prefix from the request
+	Signers *MachineSigners `json:"signers,omitempty"` // the machine's signers; set only if the request asks for them
 	Machine Machine         `json:"machine"`
 }
 
 // MachineCounts holds the number of machines in each state. A machine can be counted under several states.
 type MachineCounts struct {
-	All             int `json:"all"`
-	Present         int `json:"present"`
-	Absent          int `json:"absent"`
-	NeverCheckedIn  int `json:"never"`
-	Silent          int `json:"silent"` // absent without having announced a stop (LifecycleUnknown)
-	Stopped         int `json:"stopped"`
-	Blocked         int `json:"blocked"`
-	SuspectedClones int `json:"clone_suspected"`
-	Accepting       int `json:"accepting"`
+	All             int `json:"all"`             // the number of machines
+	Present         int `json:"present"`         // the number of machines that check in on time
+	Absent          int `json:"absent"`          // the number of machines whose check-in is overdue
+	NeverCheckedIn  int `json:"never"`           // the number of machines that have never checked in
+	Silent          int `json:"silent"`          // absent without having announced a stop (LifecycleUnknown)
+	Stopped         int `json:"stopped"`         // the number of machines whose agent announced a stop
+	Blocked         int `json:"blocked"`         // the number of machines with a blocker
+	SuspectedClones int `json:"clone_suspected"` // the number of suspected clones
+	Accepting       int `json:"accepting"`       // the number of machines that accept work
 }
 
 // Overview answers GET /v1/overview.
@@ -105,11 +105,11 @@ type Overview struct {
 	Concerns []Concern `json:"concerns,omitzero"`
 	// PausedBatches has up to MaxPausedBatches batches that the caller may see and that wait for silent machines.
 	PausedBatches []Batch `json:"paused_batches,omitempty"`
-	// These lists name up to MaxOverviewNames machines in each state.
+	// Silent names up to MaxOverviewNames machines that are absent without having announced a stop.
 	Silent          []MachineSortKey `json:"silent,omitempty"`
-	Blocked         []MachineSortKey `json:"blocked,omitempty"`
-	SuspectedClones []MachineSortKey `json:"clone_suspected,omitempty"`
-	NeverCheckedIn  []MachineSortKey `json:"never,omitempty"`
+	Blocked         []MachineSortKey `json:"blocked,omitempty"`         // up to MaxOverviewNames machines with a blocker
+	SuspectedClones []MachineSortKey `json:"clone_suspected,omitempty"` // up to MaxOverviewNames suspected clones
+	NeverCheckedIn  []MachineSortKey `json:"never,omitempty"`           // up to MaxOverviewNames machines that have never checked in
 	// FailedOrders counts the orders that OrderFilter.OnlyUnresolved selects for the caller. FailedBatches describes the latest
 	// MaxOverviewNames of their batches.
 	FailedOrders  int           `json:"failed_orders"`
@@ -121,7 +121,7 @@ type Overview struct {
 	// Stragglers holds, for each kind of material being rotated, how many machines the rotation is waiting for.
 	// Machines listed in MaterialRotation.LeaveBehind are not counted.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
-	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
+	GateRefused *GateRefused   `json:"gate_refused,omitempty"` // the requests without a gate token; absent if there were none lately
 	// Expiring lists the certificates of the plane and the caller's tokens that expire soon, the earliest first. Owners
 	// see all tokens.
 	Expiring         []Expiry `json:"expiring,omitempty"`
@@ -150,13 +150,13 @@ type Overview struct {
 
 // ExpiringKey says when a key of a limited person ends.
 type ExpiringKey struct {
-	Person string `json:"person"`
-	Until  Time   `json:"until"`
+	Person string `json:"person"` // the user who owns the key
+	Until  Time   `json:"until"`  // when the key expires
 }
 
 // LowDisk describes a disk that is nearly full.
 type LowDisk struct {
-	FreeBytes     int64 `json:"free_bytes"`
+	FreeBytes     int64 `json:"free_bytes"`  // the free space in bytes
 	AuditLogBytes int64 `json:"audit_bytes"` // the size of the audit log in the store
 	// OnlyInodesLow means that the disk has enough free bytes, but is running out of inodes.
 	OnlyInodesLow bool `json:"only_inodes,omitempty"`
@@ -164,8 +164,8 @@ type LowDisk struct {
 
 // Concern names the machines that need attention for one reason.
 type Concern struct {
-	Kind          string           `json:"kind"`
-	Count         int              `json:"count"`
+	Kind          string           `json:"kind"`  // why the machines need attention
+	Count         int              `json:"count"` // the number of machines
 	FirstMachines []MachineSortKey `json:"first"` // the first few machines by name
 }
 

@@ -27,10 +27,10 @@ const SchemaLog = "fleet.log/v1"
 // Log answers GET /v1/machines/{id}/log. It is the machine's latest upload.
 type Log struct {
 	Schema      string `json:"schema"`
-	MachineID   string `json:"machine"`
-	RequestedAt Time   `json:"requested_at"`
-	UploadedAt  Time   `json:"uploaded_at"`
-	ExpiresAt   Time   `json:"expires_at"`
-	Truncated   bool   `json:"truncated"` // older lines were dropped to stay within MaxLogBytes
-	Text        string `json:"text"`      // whole lines
+	MachineID   string `json:"machine"`      // the machine's ID
+	RequestedAt Time   `json:"requested_at"` // when a user requested the log
+	UploadedAt  Time   `json:"uploaded_at"`  // when the machine uploaded it
+	ExpiresAt   Time   `json:"expires_at"`   // when the plane deletes it
+	Truncated   bool   `json:"truncated"`    // older lines were dropped to stay within MaxLogBytes
+	Text        string `json:"text"`         // whole lines
 }

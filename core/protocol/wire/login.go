@@ -49,11 +49,11 @@ type Whoami struct {
 	PlaneURL       string   `json:"plane"`            // the plane's URL
 	Kind           string   `json:"kind"`             // person | token
 	Name           string   `json:"name"`             // the name of the person or automation token
-	Role           string   `json:"role,omitempty"`   // the role of a person; empty for an automation token
+	Role           string   `json:"role,omitempty"`   // the user's role, as in Person.Role; absent for a token
 	Scopes         []string `json:"scopes,omitempty"` // the scopes of an automation token
 	ActsForPerson  string   `json:"person,omitempty"` // the person for whom an automation token acts
 	KeyFingerprint string   `json:"key,omitempty"`    // fingerprint of the key that a person logged in with
-	ExpiresAt      *Time    `json:"expires_at"`
+	ExpiresAt      *Time    `json:"expires_at"`       // when the login or token expires; null if unknown
 }
 
 // Paths for signing in to the plane's web pages.
@@ -69,8 +69,8 @@ const SchemaWebLink = "fleet.web-link/v1"
 // person who requested it. The link works once and expires soon.
 type WebLink struct {
 	Schema    string `json:"schema"`
-	SignInURL string `json:"url"`
-	ExpiresAt Time   `json:"expires_at"`
+	SignInURL string `json:"url"`        // the link, which works once
+	ExpiresAt Time   `json:"expires_at"` // when the link expires
 	// AltPagesURL is the second name of the pages (planed serve --pages-url), if they have one. The link works there too.
 	AltPagesURL string `json:"pages_url,omitempty"`
 }

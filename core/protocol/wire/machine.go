@@ -39,29 +39,34 @@ const (
 // Machine is what the plane knows about one machine. Presence, lifecycle and
 // readiness are three separate facts. They are never combined into one.
 type Machine struct {
-	Schema            string            `json:"schema,omitempty"`
-	ID                string            `json:"id"`
-	Name              string            `json:"name"`  // the display name
-	Owner             string            `json:"owner"` // a person's name
-	Labels            map[string]string `json:"labels"`
-	Presence          string            `json:"presence"`
-	LastCheck         *Time             `json:"last_check"`
-	LastCheckAgeS     *float64          `json:"last_check_age_s"` // measured by the plane's clock; null before the first check-in
-	IntervalS         float64           `json:"interval_s"`       // the interval at which the machine sends check-ins
-	Lifecycle         MachineLifecycle  `json:"lifecycle"`
-	Readiness         MachineReadiness  `json:"readiness"`
-	Accepting         bool              `json:"accepting"` // present, running, ready, and not suspected to be a clone
-	Credential        MachineCredential `json:"credential"`
-	Agent             MachineAgent      `json:"agent"`
-	Admission         *MachineAdmission `json:"admission,omitempty"`      // set until a machine that was admitted in advance has joined
-	SealedAudienceKey []byte            `json:"sealed_address,omitempty"` // see Joining; only in the answer to GET /v1/machines/{id}
+	Schema string            `json:"schema,omitempty"`
+	ID     string            `json:"id"`     // the machine's ID, which never changes
+	Name   string            `json:"name"`   // the display name
+	Owner  string            `json:"owner"`  // a person's name
+	Labels map[string]string `json:"labels"` // the labels that users have set, by key
+	// Presence is "present" if the machine checks in on time, "absent" if its check-in is overdue, and "never" before its
+	// first one.
+	Presence      string            `json:"presence"`
+	LastCheck     *Time             `json:"last_check"`       // when the machine last checked in; null before the first check-in
+	LastCheckAgeS *float64          `json:"last_check_age_s"` // measured by the plane's clock; null before the first check-in
+	IntervalS     float64           `json:"interval_s"`       // the interval at which the machine sends check-ins
+	Lifecycle     MachineLifecycle  `json:"lifecycle"`
+	Readiness     MachineReadiness  `json:"readiness"`
+	Accepting     bool              `json:"accepting"` // present, running, ready, and not suspected to be a clone
+	Credential    MachineCredential `json:"credential"`
+	Agent         MachineAgent      `json:"agent"`
+	// Admission is set only while a machine that was admitted in advance has not joined.
+	Admission *MachineAdmission `json:"admission,omitempty"`
+	// SealedAudienceKey is the machine's encryption key, protected from the plane; only in the response to GET
+	// /v1/machines/{id}.
+	SealedAudienceKey []byte            `json:"sealed_address,omitempty"`
 	Orders            MachineOrders     `json:"orders"`
 	Requests          MachineRequests   `json:"requests"`
 	CloneSuspected    bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
 	Capacity          *Capacity         `json:"capacity,omitempty"` // omitted if the last check-in did not report it
 	Facts             map[string]string `json:"facts,omitempty"`    // what the machine said about itself; nobody has verified it (R44)
 	Releases          []MachineRelease  `json:"releases,omitempty"` // the versions that the machine says it has, sorted by name
-	Replaced          *Replacement      `json:"replaced,omitempty"`
+	Replaced          *Replacement      `json:"replaced,omitempty"` // absent unless another machine has replaced this one
 }
 
 // Replacement is what the plane records when a machine gets the label replaced-by. Older planes record nothing.
@@ -75,17 +80,17 @@ type Replacement struct {
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
 // report, and from whether the machine still sends check-ins.
 type MachineLifecycle struct {
-	State         string  `json:"state"`
+	State         string  `json:"state"`  // whether agentd runs; unknown means that it went silent without announcing a stop
 	LastSaidState *string `json:"said"`   // the state that agentd last reported (ReportedRunning or ReportedStopping); null before the first check-in
-	Reason        *string `json:"reason"` // why agentd stopped (a Reason constant); null if it has not stopped or gave no reason
-	Since         *Time   `json:"since"`  // when the machine entered its current State
+	Reason        *string `json:"reason"` // why agentd stopped; null if it has not stopped or gave no reason
+	Since         *Time   `json:"since"`  // when the machine entered its current State; null if unknown
 }
 
 // MachineReadiness holds the blockers that the machine reported last.
 type MachineReadiness struct {
-	State    string    `json:"state"`
-	Blockers []Blocker `json:"blockers"`
-	At       *Time     `json:"at"` // when the machine reported its readiness; null if it never has
+	State    string    `json:"state"`    // whether a blocker keeps the machine from accepting work
+	Blockers []Blocker `json:"blockers"` // the problems and warnings that the machine last reported
+	At       *Time     `json:"at"`       // when the machine reported its readiness; null if it never has
 }
 
 // FailsHealthCheck reports whether one of the machine's own checks fails, which blocks no work.
@@ -99,20 +104,21 @@ type MachineCredential struct {
 	Kind         string `json:"kind"`         // KindBearer or KindMTLS
 	Generation   int64  `json:"generation"`   // the current generation
 	NextPending  bool   `json:"next_pending"` // the next generation is stored, but the machine has not used it yet
-	IssuedAt     *Time  `json:"issued_at"`    // when the current generation was issued
+	IssuedAt     *Time  `json:"issued_at"`    // when the current generation was issued; null if unknown
 	ExpiresAt    *Time  `json:"expires_at"`   // when the certificate expires; null with KindBearer
 	NextStagedAt *Time  `json:"staged_at"`    // when the next generation was stored; null unless it is pending
-	// BehindAt is when the plane last saw an outdated generation of the credential. This happens if the machine
-	// was restored from a backup or cloned. The value is kept in memory only, so a plane restart resets it.
+	// BehindAt is when the plane last saw an outdated generation of the credential. This happens if the machine was
+	// restored from a backup or cloned. The value is kept in memory only, so a plane restart resets it. It is null if the
+	// plane has seen none.
 	BehindAt *Time `json:"behind_at"`
-	// BarredAt is when someone last presented the machine's bearer token even though the machine uses a
-	// certificate. The token may have been stolen. The plane forgets this time when it restarts.
+	// BarredAt is when someone last presented the machine's bearer token even though the machine uses a certificate. The
+	// token may have been stolen. The plane forgets this time when it restarts. It is null if nobody has.
 	BarredAt *Time `json:"barred_at"`
 }
 
 // MachineAgent holds the facts that the machine reports about its agent.
 type MachineAgent struct {
-	Version        string `json:"version"`
+	Version        string `json:"version"`         // the agent's version; empty before the first check-in
 	OS             string `json:"os"`              // as in GOOS
 	Arch           string `json:"arch"`            // as in GOARCH
 	Scope          string `json:"scope"`           // user | system
@@ -123,7 +129,7 @@ type MachineAgent struct {
 	Proxy          bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
 	// VendorPlugins has the plugins of vendors. Only an agent with FeaturePlugins reports them.
 	VendorPlugins []MachinePlugin `json:"plugins,omitempty"`
-	Level         Level           `json:"level,omitempty"`
+	Level         Level           `json:"level,omitempty"` // the agent's protocol level, which grows with new features
 }
 
 // IsTooOld reports whether the agent has checked in, and is too old (see Level.IsTooOld).
@@ -131,19 +137,19 @@ func (a *MachineAgent) IsTooOld() bool { return a.Version != "" && a.Level.IsToo
 
 // MachineOrders counts the machine's orders by state.
 type MachineOrders struct {
-	Waiting int `json:"waiting"`
+	Waiting int `json:"waiting"` // the number of orders that the machine has not claimed
 	Running int `json:"running"` // orders that are claimed but not yet finished
 }
 
 // MachineRequests holds the time at which each unanswered request was made. A field is null if no such
 // request is pending.
 type MachineRequests struct {
-	Logs   *Time `json:"logs"`
-	Rotate *Time `json:"rotate"`
+	Logs   *Time `json:"logs"`   // when its log was requested; null if no request is pending
+	Rotate *Time `json:"rotate"` // when a rotation was requested; null if no request is pending
 	// RotateToKind is the credential kind that the pending rotation switches to. It is omitted if the kind does
 	// not change.
 	RotateToKind     *string `json:"rotate_kind,omitempty"`
-	ProbeRequestedAt *Time   `json:"probe,omitempty"`
+	ProbeRequestedAt *Time   `json:"probe,omitempty"` // when a probe was requested; absent if no request is pending
 }
 
 // Machines answers GET /v1/machines.
@@ -166,7 +172,7 @@ type Machines struct {
 	// RenamedAfter is the value to pass as the "renamed_after" query parameter for the next page. That page then ends with the
 	// machines that a rename has moved to earlier pages meanwhile. The client must drop those that it already has.
 	RenamedAfter uint64    `json:"renamed_after,omitempty"`
-	Machines     []Machine `json:"machines"`
+	Machines     []Machine `json:"machines"` // the selected machines
 	// Next is the value to pass as the "after" query parameter for the next page. It is empty on the last
 	// page.
 	Next string `json:"next,omitempty"`
@@ -174,8 +180,8 @@ type Machines struct {
 
 // GateRefused counts the requests that the plane refused because they lacked a valid gate token.
 type GateRefused struct {
-	Requests int64 `json:"requests"`
-	Since    Time  `json:"since"`
+	Requests int64 `json:"requests"` // the number of refused requests
+	Since    Time  `json:"since"`    // when the plane began to count them
 }
 
 // MachineFilter selects machines in GET /v1/machines. A machine must match every non-empty field. Each query
@@ -265,17 +271,19 @@ type Deletions struct {
 
 // Deleted describes a machine that was deleted.
 type Deleted struct {
-	Machine                 string `json:"machine"`
-	Name                    string `json:"name,omitempty"`
-	At                      Time   `json:"at"`
-	By                      string `json:"by"`             // who deleted it, as in AuditEntry.Actor
-	CredentialLastPresented *Time  `json:"last_presented"` // when the plane last saw the machine's credential, even after the machine was deleted
+	Machine string `json:"machine"`        // the machine's ID
+	Name    string `json:"name,omitempty"` // the machine's name
+	At      Time   `json:"at"`             // when the machine was deleted
+	By      string `json:"by"`             // who deleted it, as in AuditEntry.Actor
+	// CredentialLastPresented is when the plane last saw the machine's credential, even after the deletion; null if
+	// unknown.
+	CredentialLastPresented *Time `json:"last_presented"`
 }
 
 // DeletedMachine is the output of `fleet show` for a deleted machine.
 type DeletedMachine struct {
 	Schema string `json:"schema"`
-	State  string `json:"state"` // always "deleted"
+	State  string `json:"state"` // one of "deleted"
 	Deleted
 }
 
@@ -283,6 +291,6 @@ type DeletedMachine struct {
 // filter.
 type MachineLeftEvent struct {
 	Schema string `json:"schema"`
-	ID     string `json:"id"`
-	Name   string `json:"name"`
+	ID     string `json:"id"`   // the machine's ID
+	Name   string `json:"name"` // the machine's name
 }

@@ -7,6 +7,7 @@ const (
 )
 
 // Kinds of material.
+// These are the values of MaterialRotation.Kind and Overview.UndoneRotations.
 const (
 	MaterialGate  = "gate"  // the gate token
 	MaterialURL   = "url"   // the plane's URL, in a signed MaterialStatement
@@ -76,8 +77,8 @@ const SchemaMaterialRotation = "fleet.material-rotation/v1"
 // MaterialRotation describes the running or most recent rotation for one kind of material.
 type MaterialRotation struct {
 	Schema          string `json:"schema"`
-	Kind            string `json:"kind"`
-	State           string `json:"state"`
+	Kind            string `json:"kind"`               // what is rotated: the gate token, the plane's URL or its root
+	State           string `json:"state"`              // the state of the running or most recent rotation
 	Step            string `json:"step,omitempty"`     // the current step; empty if no rotation runs
 	RollingBack     bool   `json:"back,omitempty"`     // the rotation is reverting to the previous version, after an abort or a rehearsal
 	Drill           bool   `json:"drill,omitempty"`    // the rotation is a rehearsal
@@ -87,18 +88,18 @@ type MaterialRotation struct {
 	TargetVersion   int64  `json:"target,omitempty"`   // the version that machines should have now
 	RetiringVersion int64  `json:"retiring,omitempty"` // the version that the plane will stop accepting
 
-	// The following fields are set only for the URL and the root certificates, which a person
-	// signs.
+	// This field and the next four are set only for the URL and the root certificates, which a person signs.
 	NextVersion int64    `json:"next,omitempty"`       // the version that the next statement must have
 	PlaneURLs   []string `json:"planes,omitempty"`     // the value of MaterialStatement.PlaneURLs that the next statement must have
 	Value       string   `json:"value,omitempty"`      // the plane's URL or root certificates; during a rotation, this is still the old value
 	FromValue   string   `json:"from_value,omitempty"` // the URL or root certificates before the rotation
 	ToValue     string   `json:"to_value,omitempty"`   // the URL or root certificates after the rotation
 
-	StartedBy       string `json:"by,omitempty"` // who started the rotation, as in AuditEntry.Actor
-	StartedAt       *Time  `json:"started_at"`
-	StepStartedAt   *Time  `json:"step_at"`           // when Step began
-	RefusalProvedAt *Time  `json:"proved_at"`         // when every replica had verified that it refuses the old value
+	StartedBy     string `json:"by,omitempty"` // who started the rotation, as in AuditEntry.Actor
+	StartedAt     *Time  `json:"started_at"`   // when the rotation started; null if there has been none
+	StepStartedAt *Time  `json:"step_at"`      // when Step began; null if there has been none
+	// RefusalProvedAt is when every replica had verified that it refuses the old value; null until then.
+	RefusalProvedAt *Time  `json:"proved_at"`
 	EndedAt         *Time  `json:"ended_at"`          // null while the rotation runs
 	WaitingFor      string `json:"waiting,omitempty"` // a human-readable description of what the step is waiting for
 	Problem         string `json:"problem,omitempty"` // what a person has to fix
@@ -108,25 +109,27 @@ type MaterialRotation struct {
 
 	MachineCounts  RotationMachines    `json:"machines"`
 	OldVersionUses RotationUses        `json:"uses"`
-	LeaveBehind    []string            `json:"leave"`      // the callers that the rotation does not wait for, as in RotationRequest
+	LeaveBehind    []string            `json:"leave"`      // the callers that the rotation does not wait for
 	Stragglers     []RotationStraggler `json:"stragglers"` // callers that still use the old version
 	MissedDrill    []RotationStraggler `json:"missed"`     // callers that did not switch in time during a rehearsal
-	Replicas       []RotationReplica   `json:"replicas"`
+	Replicas       []RotationReplica   `json:"replicas"`   // the planed processes that share the store
 	// OldRootTokens names the tokens whose jobs did not trust the target root at their last request. Owners see all tokens.
 	OldRootTokens []string `json:"old_root_tokens,omitempty"`
 }
 
 // RotationMachines shows how many machines have switched versions. Deleted machines are excluded.
 type RotationMachines struct {
-	All        int `json:"all"`
+	All        int `json:"all"`   // the number of machines
 	Moved      int `json:"moved"` // machines whose last check-in used the target version
 	LeftBehind int `json:"left"`  // machines that have not switched, but that the rotation was told not to wait for
 }
 
 // RotationUses tracks requests that still use the version being retired.
 type RotationUses struct {
-	Count       int64   `json:"count"`
-	LastUsedAt  *Time   `json:"last_at"`  // when the old version was last used, ignoring the callers in MaterialRotation.LeaveBehind
+	Count int64 `json:"count"` // the number of requests with the old version
+	// LastUsedAt is when the old version was last used, ignoring the callers in MaterialRotation.LeaveBehind; null if it
+	// was not.
+	LastUsedAt  *Time   `json:"last_at"`
 	FlatForS    float64 `json:"flat_s"`   // seconds since LastUsedAt, or since tracking began if LastUsedAt is null
 	NeededFlatS float64 `json:"needed_s"` // how many seconds the old version must go unused before the plane stops accepting it
 }
@@ -134,20 +137,20 @@ type RotationUses struct {
 // RotationStraggler is a caller that still uses the old version. Each machine gets its own entry. Unidentified
 // callers are grouped by endpoint.
 type RotationStraggler struct {
-	Machine        string `json:"machine,omitempty"` // the machine ID; empty if Endpoint is set
-	Name           string `json:"name,omitempty"`
-	Presence       string `json:"presence,omitempty"`
-	LastCheckIn    *Time  `json:"last_check"`
+	Machine        string `json:"machine,omitempty"`  // the machine ID; empty if Endpoint is set
+	Name           string `json:"name,omitempty"`     // the machine's name
+	Presence       string `json:"presence,omitempty"` // whether the machine checks in
+	LastCheckIn    *Time  `json:"last_check"`         // when the machine last checked in; null if unknown
 	Endpoint       string `json:"endpoint,omitempty"` // the request path; empty if Machine is set
 	Version        int64  `json:"version,omitempty"`  // the version that the caller last used, or 0 if it used none
 	OldVersionUses int64  `json:"uses"`               // how often the caller used the old version
-	LastUsed       *Time  `json:"last_used"`
-	LeftBehind     bool   `json:"left,omitempty"` // the rotation was told not to wait for this caller
+	LastUsed       *Time  `json:"last_used"`          // when the caller last used the old version; null if it has not
+	LeftBehind     bool   `json:"left,omitempty"`     // the rotation was told not to wait for this caller
 }
 
 // RotationReplica is one of the planed processes that share a store.
 type RotationReplica struct {
-	ID               string  `json:"id"`
+	ID               string  `json:"id"`       // the replica's ID
 	AcceptedVersions []int64 `json:"versions"` // the versions that the replica accepts
 	ReportedAt       Time    `json:"at"`       // when the replica last reported
 }

@@ -7,13 +7,13 @@ const SchemaMux = "fleet.mux/v1"
 // all commands. The fields from PID to RunningSince are left out if the mux is not running.
 type MuxStatus struct {
 	Schema       string          `json:"schema"`
-	Running      bool            `json:"running"`
-	PID          int             `json:"pid,omitempty"`
-	Version      string          `json:"version,omitempty"`
-	SocketPath   string          `json:"socket,omitempty"`
-	RunningSince *Time           `json:"since,omitempty"`  // when the mux started
-	ForScripts   bool            `json:"script,omitempty"` // the process is the mux of a script
-	Connections  []MuxConnection `json:"connections"`
+	Running      bool            `json:"running"`           // true if the mux is running
+	PID          int             `json:"pid,omitempty"`     // the mux's process ID; absent if it is not running
+	Version      string          `json:"version,omitempty"` // the mux's version; absent if it is not running
+	SocketPath   string          `json:"socket,omitempty"`  // the path of the mux's socket
+	RunningSince *Time           `json:"since,omitempty"`   // when the mux started; absent if it is not running
+	ForScripts   bool            `json:"script,omitempty"`  // the process is the mux of a script
+	Connections  []MuxConnection `json:"connections"`       // the shared SSH connections
 }
 
 // Values of MuxConnection.State.
@@ -25,9 +25,9 @@ const (
 
 // MuxConnection is one SSH connection.
 type MuxConnection struct {
-	TypedHost           string           `json:"host"`        // the SSH destination as the person typed it
-	ResolvedDestination string           `json:"destination"` // user@host:port; empty until the host is resolved
-	State               string           `json:"state"`
+	TypedHost           string           `json:"host"`                 // the SSH destination as the person typed it
+	ResolvedDestination string           `json:"destination"`          // user@host:port; empty until the host is resolved
+	State               string           `json:"state"`                // whether the connection is up
 	StateSince          Time             `json:"since"`                // when the connection's current state began
 	Clients             int              `json:"clients"`              // the number of clients that use the connection
 	MachineIDs          []string         `json:"machines"`             // IDs of the machines that the connection reaches
@@ -49,10 +49,10 @@ const (
 
 // MuxAgentUpdate is an automatic update of a machine (R4).
 type MuxAgentUpdate struct {
-	MachineID      string `json:"machine"` // the machine ID
-	State          string `json:"state"`
-	FromVersion    string `json:"from"`         // the version before the update
-	ToVersion      string `json:"to,omitempty"` // the newer version
-	Detail         string `json:"detail,omitempty"`
-	StateChangedAt Time   `json:"at"` // when the update's current state began
+	MachineID      string `json:"machine"`          // the machine ID
+	State          string `json:"state"`            // how far the update has come
+	FromVersion    string `json:"from"`             // the version before the update
+	ToVersion      string `json:"to,omitempty"`     // the newer version
+	Detail         string `json:"detail,omitempty"` // more about the state, in words
+	StateChangedAt Time   `json:"at"`               // when the update's current state began
 }

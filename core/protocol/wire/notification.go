@@ -37,7 +37,7 @@ const (
 // `planed serve --notify`.
 type Notification struct {
 	Schema    string `json:"schema"`
-	Event     string `json:"event"`
+	Event     string `json:"event"` // what happened
 	NoticedAt Time   `json:"at"`    // when the plane noticed the event
 	PlaneURL  string `json:"plane"` // the URL of the plane
 	// Summary is one human-readable line. It is built from fixed text plus names, IDs, codes and numbers, and
@@ -61,7 +61,7 @@ const MaxGroupNames = 100
 
 // MachineGroup describes machines with the same change and cause.
 type MachineGroup struct {
-	Count         int              `json:"count"`
+	Count         int              `json:"count"` // the number of machines
 	FirstMachines []MachineSortKey `json:"first"` // up to MaxGroupNames of the machines, sorted by name
 	// PlaneCutOff is true if no machine at all was present, which points to the plane's own network.
 	PlaneCutOff bool `json:"cut_off"`
@@ -76,26 +76,26 @@ const SchemaScopedNotification = "fleet.scoped-notification/v1"
 // no type with Machine that could gain a field (R65).
 type ScopedNotification struct {
 	Schema    string `json:"schema"`
-	Event     string `json:"event"`
-	NoticedAt Time   `json:"at"`
+	Event     string `json:"event"`   // what happened, as in Notification.Event
+	NoticedAt Time   `json:"at"`      // when the plane noticed the event
 	Summary   string `json:"summary"` // as in Notification
 	// Cause has the codes of the blockers, or the code of the warning followed by the names of the failing checks.
 	Cause   string         `json:"cause,omitempty"`
-	Machine *ScopedMachine `json:"machine,omitempty"` // for the events that start with "machine."
-	Group   *ScopedGroup   `json:"group,omitempty"`   // for those that start with "machines."
+	Machine *ScopedMachine `json:"machine,omitempty"` // set only for the events that start with "machine."
+	Group   *ScopedGroup   `json:"group,omitempty"`   // set only for the events that start with "machines."
 }
 
 // ScopedMachine is a machine in a ScopedNotification. The states are omitted if its labels no longer match.
 type ScopedMachine struct {
-	ID        string `json:"id"`
-	Name      string `json:"name"` // at the end of a problem, the name that was reported at its start
-	Presence  string `json:"presence,omitempty"`
-	Lifecycle string `json:"lifecycle,omitempty"`
-	Readiness string `json:"readiness,omitempty"`
+	ID        string `json:"id"`                  // the machine's ID
+	Name      string `json:"name"`                // at the end of a problem, the name that was reported at its start
+	Presence  string `json:"presence,omitempty"`  // as in Machine.Presence; absent if its labels no longer match
+	Lifecycle string `json:"lifecycle,omitempty"` // as in MachineLifecycle.State; absent if its labels no longer match
+	Readiness string `json:"readiness,omitempty"` // as in MachineReadiness.State; absent if its labels no longer match
 }
 
 // ScopedGroup describes the recipient's machines with the same change and cause.
 type ScopedGroup struct {
-	Count         int              `json:"count"`
+	Count         int              `json:"count"` // the number of machines
 	FirstMachines []MachineSortKey `json:"first"` // up to MaxGroupNames of the machines, sorted by name
 }

@@ -15,8 +15,8 @@ type OrderBasis struct {
 	// WindowLabelValue is the value that the machine's label for windows had. HasOwnWindow means that the command had --window.
 	WindowLabelValue string `json:"window_label,omitempty"`
 	HasOwnWindow     bool   `json:"own_window,omitempty"`
-	// EachEntryNumber is the order's PerMachineFile.EntryNumber. EachEntryName has chosen that entry: the machine's name,
-	// or a label as KEY=VALUE.
+	// EachEntryNumber is the number of the order's per-machine file. EachEntryName has chosen that file: the machine's
+	// name, or a label as KEY=VALUE.
 	EachEntryNumber int64  `json:"entry,omitempty"`
 	EachEntryName   string `json:"entry_name,omitempty"`
 	// AuthorKeyID stands for the key that has written the work.

@@ -33,26 +33,26 @@ func Outranks(role, other string) bool { return slices.Index(roles, role) > slic
 // Person describes one person.
 type Person struct {
 	Schema     string      `json:"schema,omitempty"`
-	Name       string      `json:"name"`
-	Role       string      `json:"role"`
-	Locked     bool        `json:"locked"` // the person cannot log in
-	LockedAt   *Time       `json:"locked_at"`
-	LockedBy   string      `json:"locked_by,omitempty"`
-	CreatedAt  Time        `json:"created_at"`
-	LastLogin  *Time       `json:"last_login"`
-	Keys       []PersonKey `json:"keys"`
-	Sessions   int         `json:"sessions"` // open login sessions
-	TokenNames []string    `json:"tokens"`   // names of the person's automation tokens; only owners see those of others
-	Machines   *int        `json:"machines"` // how many machines the person owns; null in lists
+	Name       string      `json:"name"`                // the user's name
+	Role       string      `json:"role"`                // what the user may do at the plane
+	Locked     bool        `json:"locked"`              // the person cannot log in
+	LockedAt   *Time       `json:"locked_at"`           // when the user was locked; null if not locked
+	LockedBy   string      `json:"locked_by,omitempty"` // who locked the user
+	CreatedAt  Time        `json:"created_at"`          // when the user was created
+	LastLogin  *Time       `json:"last_login"`          // when the user last logged in; null if never
+	Keys       []PersonKey `json:"keys"`                // the user's SSH keys
+	Sessions   int         `json:"sessions"`            // open login sessions
+	TokenNames []string    `json:"tokens"`              // names of the person's automation tokens; only owners see those of others
+	Machines   *int        `json:"machines"`            // how many machines the person owns; null in lists
 }
 
 // PersonKey is one SSH key of a person.
 type PersonKey struct {
-	Fingerprint string `json:"fingerprint"` // as ssh-keygen -l prints it
-	Type        string `json:"type"`        // such as ssh-ed25519
-	AddedAt     Time   `json:"added_at"`
-	LastUsed    *Time  `json:"last_used"`
-	CanVouchAt  *Time  `json:"vouches_at,omitempty"` // when a newly added key becomes able to sign changes (ChangeSignature)
+	Fingerprint string `json:"fingerprint"`          // as ssh-keygen -l prints it
+	Type        string `json:"type"`                 // such as ssh-ed25519
+	AddedAt     Time   `json:"added_at"`             // when the key was added
+	LastUsed    *Time  `json:"last_used"`            // when the key last logged in; null if never
+	CanVouchAt  *Time  `json:"vouches_at,omitempty"` // when a new key becomes able to sign changes; absent if it need not wait
 	// AddedByKeys has the fingerprints of the keys that have added this one, also indirectly.
 	AddedByKeys []string `json:"added_with,omitempty"`
 }
@@ -75,17 +75,17 @@ type PersonInvited struct {
 
 // Invitation describes an unused invitation. It does not include the secret.
 type Invitation struct {
-	Name      string `json:"name"`
-	Role      string `json:"role"`
-	By        string `json:"by"` // the person who issued the invitation
-	ExpiresAt Time   `json:"expires_at"`
+	Name      string `json:"name"`       // the name of the invited user
+	Role      string `json:"role"`       // the user's role, as in Person.Role
+	By        string `json:"by"`         // the person who issued the invitation
+	ExpiresAt Time   `json:"expires_at"` // when the invitation expires
 }
 
 // Persons answers GET /v1/persons.
 type Persons struct {
 	Schema      string       `json:"schema"`
-	Persons     []Person     `json:"persons"`
-	Invitations []Invitation `json:"invitations"`
+	Persons     []Person     `json:"persons"`     // the plane's users
+	Invitations []Invitation `json:"invitations"` // the unused invitations
 }
 
 // KeyRequest is the body of POST /v1/persons/{name}/keys.
@@ -137,13 +137,13 @@ const (
 // and the fields after it describe the effects.
 type PersonChanged struct {
 	Schema             string   `json:"schema"`
-	Name               string   `json:"name"`
-	Change             string   `json:"change"`
+	Name               string   `json:"name"`                   // the user's name
+	Change             string   `json:"change"`                 // what was done
 	EndedSessions      int      `json:"sessions"`               // the number of login sessions that the change ended
 	RevokedTokens      []string `json:"tokens"`                 // names of the automation tokens that the change revoked
 	RevokedInvitations int      `json:"invitations"`            // the number of invitations that the change made invalid
 	StillOwnedMachines int      `json:"machines"`               // machines that the person still owns; set when a person is locked or removed
-	RemovedKeys        []string `json:"removed_keys,omitempty"` // fingerprints of the keys that an UnlockRequest removed
+	RemovedKeys        []string `json:"removed_keys,omitempty"` // the fingerprints of the keys that unlocking removed
 
 	CancelledOrders int `json:"cancelled_orders,omitempty"` // waiting orders cancelled because the person was locked or removed
 	// StillSignerOn lists up to 1,000 machines that still accept orders signed with the person's keys, including
@@ -154,7 +154,7 @@ type PersonChanged struct {
 
 // SignerOn records that a machine accepts orders signed with one of the person's keys.
 type SignerOn struct {
-	Machine        string `json:"machine"`
-	MachineName    string `json:"name"` // the display name of the machine
-	KeyFingerprint string `json:"key"`  // the fingerprint of the key
+	Machine        string `json:"machine"` // the machine's ID
+	MachineName    string `json:"name"`    // the display name of the machine
+	KeyFingerprint string `json:"key"`     // the fingerprint of the key
 }

@@ -33,6 +33,7 @@ type OrderScript struct {
 }
 
 // Phases of a running order, in the sequence in which they can occur. An order never returns to an earlier phase.
+// These are the values of OrderRecord.Phase.
 const (
 	PhaseDownload   = "download" // the files of the order arrive; nothing has been changed
 	PhaseScript     = "script"

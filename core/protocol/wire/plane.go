@@ -12,9 +12,9 @@ const SchemaVersion = "fleet.version/v1"
 // Version describes a program's version. Programs print it as JSON, and the plane returns it from GET /version.
 type Version struct {
 	Schema  string `json:"schema"`
-	Version string `json:"version"`
-	Level   Level  `json:"level,omitempty"`
-	// Features is an agent's AgentFeatures.
+	Version string `json:"version"`         // the program's version
+	Level   Level  `json:"level,omitempty"` // the program's protocol level, which grows with new features
+	// Features lists the names of an agent's features.
 	Features []string `json:"features,omitempty"`
 }
 
@@ -24,7 +24,7 @@ const SchemaPlane = "fleet.plane/v1"
 // PlaneInitResult is what `planed init` prints about the new plane.
 type PlaneInitResult struct {
 	Schema     string `json:"schema"`
-	URL        string `json:"url"`
-	CAPin      string `json:"ca_pin"`      // sha256:HEX of the root certificate's SubjectPublicKeyInfo
+	URL        string `json:"url"`         // the plane's URL
+	CAPin      string `json:"ca_pin"`      // sha256:HEX of the root certificate's "SubjectPublicKeyInfo"
 	InviteFile string `json:"invite_file"` // the file with the first owner's invitation
 }

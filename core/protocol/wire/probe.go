@@ -6,14 +6,14 @@ const SchemaFindings = "fleet.findings/v1"
 // ProbeResults is what agentd-probes prints: the results of all probes.
 type ProbeResults struct {
 	Schema string        `json:"schema"`
-	Probes []ProbeResult `json:"probes"`
+	Probes []ProbeResult `json:"probes"` // one entry for each probe
 }
 
 // ProbeResult is the result of one probe. If OK is false, the probe itself failed, and the
 // findings of its previous run remain valid.
 type ProbeResult struct {
-	Name     string    `json:"name"`
-	OK       bool      `json:"ok"`
+	Name     string    `json:"name"`            // the probe's name
+	OK       bool      `json:"ok"`              // false if the probe itself failed
 	Error    string    `json:"error,omitempty"` // why the probe failed
 	Findings []Blocker `json:"findings"`        // empty if the probe found no problem
 }
@@ -38,7 +38,7 @@ const SchemaProbed = "fleet.probed/v1"
 // ProbeReport is the output of `fleet probe`.
 type ProbeReport struct {
 	Schema         string    `json:"schema"`
-	Machine        string    `json:"machine"`
-	ReadinessState string    `json:"state"` // as in MachineReadiness
-	Blockers       []Blocker `json:"blockers"`
+	Machine        string    `json:"machine"`  // the machine's ID
+	ReadinessState string    `json:"state"`    // whether the machine can accept work, as in MachineReadiness.State
+	Blockers       []Blocker `json:"blockers"` // the problems and warnings that the probes found
 }

@@ -34,7 +34,7 @@ const OrderWaitsEarlierRelease = "earlier_release"
 
 // ReleaseMark names one version of a release.
 type ReleaseMark struct {
-	Name string `json:"name"`
+	Name string `json:"name"` // the release's name
 	// Version is what people call it. It is empty if the release is removed.
 	Version string `json:"version"`
 	// Number is the time at which the version was signed, in milliseconds since 1970. Only it orders versions.
@@ -106,7 +106,7 @@ type MachineRelease struct {
 	HealthCheckStopped bool `json:"check_stopped,omitempty"`
 	// CheckUnboundToAuthor means that an agent without FeatureAuthors has stored the check, so that it may outlast its key.
 	CheckUnboundToAuthor bool `json:"check_unbound,omitempty"`
-	// EachEntryNumber is the highest PerMachineFile.EntryNumber that the machine has installed, or 0.
+	// EachEntryNumber is the highest number of a per-machine file that the machine has installed.
 	EachEntryNumber int64 `json:"entry,omitempty"`
 }
 
@@ -196,6 +196,7 @@ func (e *PerMachineFile) check() error {
 }
 
 // Kinds of batches.
+// These are the values of BatchAbout.Kind, FailedBatch.Kind and OrderRecord.Kind.
 const (
 	KindRun     = "run"
 	KindRelease = "release"
@@ -212,7 +213,7 @@ func IsUpkeepKind(kind string) bool {
 
 // BatchAbout says what a batch is for, so that people can tell batches apart. No machine gets it.
 type BatchAbout struct {
-	Kind string `json:"kind"`
+	Kind string `json:"kind"` // what the batch is for
 	// LabelSelector is the label selector that chose the machines. All means that every machine was chosen. If neither is set,
 	// the machines were named. For a release, the three fields describe the release, also if the batch has fewer machines.
 	LabelSelector string   `json:"selector,omitempty"`

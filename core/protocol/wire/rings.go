@@ -56,9 +56,9 @@ type ReleaseRing struct {
 
 // ReleaseScope selects the machines that match all its fields. Names and Except have names, IDs and patterns.
 type ReleaseScope struct {
-	LabelSelector string   `json:"selector,omitempty"`
-	Names         []string `json:"names,omitempty"`
-	Except        []string `json:"except,omitempty"`
+	LabelSelector string   `json:"selector,omitempty"` // the label selector, as for -l
+	Names         []string `json:"names,omitempty"`    // the names, IDs and patterns of the selected machines
+	Except        []string `json:"except,omitempty"`   // the names, IDs and patterns of the excluded machines
 }
 
 // maxScopes limits ReleaseRing.Scopes.

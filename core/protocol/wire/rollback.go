@@ -18,7 +18,7 @@ const OrderWaitsRollback = "store_rolled_back"
 
 // Rollback means that the plane's store has lost changes, and that no administrator has recovered from that yet.
 type Rollback struct {
-	NoticedAt Time `json:"noticed_at"`
+	NoticedAt Time `json:"noticed_at"` // when the plane noticed the loss
 	// HasAuditLogCopy means that the plane has preserved a copy of the audit log from before the rollback.
 	HasAuditLogCopy bool `json:"has_log"`
 }

@@ -39,7 +39,7 @@ const SchemaRegistered = "fleet.registered/v1"
 type ServiceRegistration struct {
 	Schema      string   `json:"schema"`
 	Manager     string   `json:"manager"` // as in ServiceRecord
-	Unit        string   `json:"unit"`
+	Unit        string   `json:"unit"`    // the service's name at the service manager
 	Caveats     []string `json:"caveats"` // limitations of this service that the person should know about
 	LeftStopped bool     `json:"stopped"` // the service was not started, because a person had stopped the agent
 	// StopsAtLogout is set if the account is not allowed to enable lingering. One of the caveats starts with its detail.

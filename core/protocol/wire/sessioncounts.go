@@ -23,8 +23,8 @@ type SessionCounts struct {
 
 // MachineSessions is an entry of Overview.SessionsNeedingUser.
 type MachineSessions struct {
-	Name   string        `json:"name"`
-	ID     string        `json:"id"`
+	Name   string        `json:"name"` // the machine's name
+	ID     string        `json:"id"`   // the machine's ID
 	Counts SessionCounts `json:"counts"`
 }
 

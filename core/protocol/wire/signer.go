@@ -16,7 +16,7 @@ const SchemaSigners = "fleet.signers/v1"
 // Signer is a public key whose signatures a machine accepts (R37).
 type Signer struct {
 	Fingerprint string `json:"fingerprint"` // as ssh-keygen -l prints it: SHA256:…
-	Comment     string `json:"comment"`
+	Comment     string `json:"comment"`     // the key's comment; can be empty
 	OrdersOnly  bool   `json:"orders_only"` // the key can sign orders, but not the plane's URL and trust roots
 	PublicKey   string `json:"key"`         // in the format of authorized_keys, without a comment
 	// Limits is nil unless the key is limited. OrdersOnly is then true.
@@ -27,15 +27,16 @@ type Signer struct {
 // may sign any order until its time runs out.
 type SignerLimits struct {
 	AllowedCommands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
-	AllowedScripts  []AllowedScript `json:"scripts,omitempty"`
-	ValidUntil      Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
+	AllowedScripts  []AllowedScript `json:"scripts,omitempty"`  // the scripts that the key may run
+	ValidUntil      Time            `json:"until,omitzero"`     // from this time on, the machine starts no order of the key
 	// AllowFiles lets the key bring files to its scripts. PublishableReleases has the names of the releases that it may publish.
 	AllowFiles          bool     `json:"files,omitempty"`
 	PublishableReleases []string `json:"releases,omitempty"`
 
 	// FetchDirs has the directories below which the key may fetch regular files. Each is a clean, absolute path.
 	FetchDirs []string `json:"fetch,omitempty"`
-	// OnMachineTags has the MachineTagFromAudience of each machine on which the key counts. Without it, the key counts on all.
+	// OnMachineTags has a tag, derived from the order audience, for each machine on which the key counts. If it is
+	// absent, the key counts on all.
 	OnMachineTags []string `json:"on,omitempty"`
 	// SourceSelector has the labels by which a person has chosen OnMachineTags. It grants nothing.
 	SourceSelector string `json:"selector,omitempty"`
@@ -53,7 +54,7 @@ func MachineTagFromAudience(address string) string {
 
 // AllowedScript is a script that a limited key may run without arguments.
 type AllowedScript struct {
-	SHA256 string `json:"sha256"` // see ScriptDigest
+	SHA256 string `json:"sha256"` // the script's SHA-256, in hex
 	Name   string `json:"name"`   // replaces the name in the order
 }
 
@@ -168,10 +169,10 @@ type SignerKinds struct {
 type TeamReport struct {
 	TeamIdentity     string `json:"identity"` // the digest of the team's first list
 	MemberListDigest string `json:"list"`     // the digest of the list in force
-	ListNumber       int64  `json:"number"`
+	ListNumber       int64  `json:"number"`   // the version number of the member list
 	// FormerKeysWithLogins has the fingerprints of the former keys that are in the account's authorized_keys.
 	FormerKeysWithLogins []string `json:"logins,omitempty"`
-	Signature            []byte   `json:"signature,omitempty"` // of MachineSigners.TextToSign, by the machine's key
+	Signature            []byte   `json:"signature,omitempty"` // the machine's signature of its report
 }
 
 // WithinSizeLimits reports whether a report is small enough to be stored.
@@ -209,11 +210,11 @@ func (k *SignerKinds) KindOf(fingerprint string) SignerKind {
 
 // MachineSigners is what a machine last reported to the plane about its signers. Nobody has verified it.
 type MachineSigners struct {
-	Signers []ReportedSigner `json:"signers"`
+	Signers []ReportedSigner `json:"signers"` // the keys whose orders the machine accepts
 	// Incomplete means that the machine may accept other keys too. That is also so before its first check-in.
 	Incomplete  bool        `json:"incomplete,omitempty"`
-	CheckInAgeS *float64    `json:"age_s"` // the age of the machine's last check-in by the plane's clock; null before the first
-	TeamReport  *TeamReport `json:"team,omitempty"`
+	CheckInAgeS *float64    `json:"age_s"`          // the age of the machine's last check-in by the plane's clock; null before the first
+	TeamReport  *TeamReport `json:"team,omitempty"` // the member list that the machine has applied; absent if it reports none
 	// ValidUntilByKey is SignerKinds.ValidUntilByKey. It serves only for warnings.
 	ValidUntilByKey map[string]Time `json:"until,omitempty"`
 }
@@ -234,14 +235,14 @@ func (s MachineSigners) TextToSign() []byte {
 
 // ReportedSigner is one key of a MachineSigners.
 type ReportedSigner struct {
-	Fingerprint string     `json:"fingerprint"`
-	Kind        SignerKind `json:"kind"`
+	Fingerprint string     `json:"fingerprint"` // the key's fingerprint, as ssh-keygen -l prints it
+	Kind        SignerKind `json:"kind"`        // the key's rights
 }
 
 // Signers is the document that `agentd signers ls` prints.
 type Signers struct {
 	Schema  string   `json:"schema"`
-	Signers []Signer `json:"signers"`
+	Signers []Signer `json:"signers"` // the keys whose orders the machine accepts
 }
 
 // IsFingerprint reports whether s is the fingerprint of an SSH key, as ssh-keygen -l prints it: SHA256:…. It

@@ -8,6 +8,7 @@ const (
 
 // Scopes that an automation token can have. Some requests always require a logged-in person, whatever the scope
 // (R8).
+// These are the values of Token.Scopes.
 const (
 	ScopeRead   = "read"
 	ScopeRotate = "rotate"
@@ -25,19 +26,19 @@ type TokenRequest struct {
 // Token describes an automation token, without its secret.
 type Token struct {
 	Schema    string   `json:"schema,omitempty"`
-	Name      string   `json:"name"`
-	Owner     string   `json:"owner"` // the person who made it
-	Scopes    []string `json:"scopes"`
-	CreatedAt Time     `json:"created_at"`
-	ExpiresAt Time     `json:"expires_at"`
-	LastUsed  *Time    `json:"last_used"`
+	Name      string   `json:"name"`       // the token's name
+	Owner     string   `json:"owner"`      // the person who made it
+	Scopes    []string `json:"scopes"`     // what the token may do
+	CreatedAt Time     `json:"created_at"` // when the token was created
+	ExpiresAt Time     `json:"expires_at"` // when the token expires
+	LastUsed  *Time    `json:"last_used"`  // when the token was last used; null if never
 }
 
 // TokenCreated answers POST /v1/tokens. It is the only document that contains
 // the secret.
 type TokenCreated struct {
 	Token
-	Secret string `json:"secret"`
+	Secret string `json:"secret"` // the token itself, which the plane reveals only once
 }
 
 // TokenDeleted answers DELETE /v1/tokens/NAME.
@@ -48,5 +49,5 @@ type TokenDeleted struct {
 // Tokens answers GET /v1/tokens.
 type Tokens struct {
 	Schema string  `json:"schema"`
-	Tokens []Token `json:"tokens"`
+	Tokens []Token `json:"tokens"` // one entry for each token
 }

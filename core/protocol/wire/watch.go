@@ -57,14 +57,14 @@ const (
 // WatchEvent is one change.
 type WatchEvent struct {
 	Schema      string       `json:"schema,omitempty"`
-	Machine     string       `json:"machine,omitempty"`
-	Event       string       `json:"event"`
+	Machine     string       `json:"machine,omitempty"`   // the machine's ID
+	Event       string       `json:"event"`               // what happened; events arrive in order, but may be duplicated
 	Path        Bytes        `json:"path,omitempty"`      // relative to the watched path; empty for the watched path itself
 	FromPath    Bytes        `json:"from,omitempty"`      // only in WatchRenamed: the old path
 	IsDirectory bool         `json:"directory,omitempty"` // Path is or was a directory
 	WatchedRoot Bytes        `json:"root,omitempty"`      // only in WatchReady: the absolute path of the watched file or directory
 	Reason      string       `json:"reason,omitempty"`    // only in WatchOverflow and WatchUnwatched: why the event was sent
-	Error       *ErrorDetail `json:"error,omitempty"`     // only in WatchEnded: why the watch ended
+	Error       *ErrorDetail `json:"error,omitempty"`     // why the watch ended; set only for WatchEnded
 	// ResumeToken is the position of this event in the stream. A client that reconnects with this token
 	// gets the events after this one. If the agent no longer has them, the client gets a
 	// WatchOverflow.

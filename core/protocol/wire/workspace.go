@@ -72,7 +72,7 @@ type RepoHostKey struct {
 
 // WorkspaceRepo is a git repository that is checked out in a workspace.
 type WorkspaceRepo struct {
-	URL    string `json:"url"`
+	URL    string `json:"url"`              // the repository's URL
 	Branch string `json:"branch,omitempty"` // or a tag, a commit or another ref; if empty, the repository's default branch is used
 	Dir    string `json:"dir,omitempty"`    // relative to the workspace; empty for the first repository
 }
@@ -136,21 +136,21 @@ type RemoveWorkspaceRequest struct {
 // Workspace describes a workspace.
 type Workspace struct {
 	Schema           string          `json:"schema,omitempty"`
-	Name             string          `json:"name"`
-	Path             string          `json:"path"` // absolute
-	Repos            []WorkspaceRepo `json:"repos"`
-	BindDirs         []string        `json:"binds"`
-	ScriptShell      string          `json:"shell"`
-	HasPrepareScript bool            `json:"prepare"` // the workspace has a prepare script
-	HasCleanupScript bool            `json:"cleanup"` // the workspace has a cleanup script
-	CreatedAt        Time            `json:"created_at"`
-	RunningSessions  int             `json:"sessions"` // running sessions
-	Removing         bool            `json:"removing"` // the workspace is being removed, or its removal was interrupted
+	Name             string          `json:"name"`       // the workspace's name
+	Path             string          `json:"path"`       // absolute
+	Repos            []WorkspaceRepo `json:"repos"`      // the repositories; the first is checked out in Path itself
+	BindDirs         []string        `json:"binds"`      // the absolute paths of other directories that belong to it
+	ScriptShell      string          `json:"shell"`      // the path of the shell for its scripts; empty for the default
+	HasPrepareScript bool            `json:"prepare"`    // the workspace has a prepare script
+	HasCleanupScript bool            `json:"cleanup"`    // the workspace has a cleanup script
+	CreatedAt        Time            `json:"created_at"` // when the workspace was created
+	RunningSessions  int             `json:"sessions"`   // running sessions
+	Removing         bool            `json:"removing"`   // the workspace is being removed, or its removal was interrupted
 	// Machine is the ID of the machine. Only fleet workspace ls sets it.
 	Machine string `json:"machine,omitempty"`
 	// Usage is set only when listing workspaces with the query parameter "usage=1". Older agents never set it.
 	Usage *WorkspaceUsage `json:"usage,omitempty"`
-	// CheckoutNotes is set only in the answer to a WorkspaceRequest. It says what was checked out, and what is missing.
+	// CheckoutNotes is set only when the workspace is created. It says what was checked out, and what is missing.
 	CheckoutNotes []string `json:"notes,omitempty"`
 }
 
@@ -159,7 +159,7 @@ type KeptWorkspace struct {
 	Name      string          `json:"name"`            // WORKSPACE@SUFFIX; a DELETE of a workspace with this name deletes the directory
 	Path      string          `json:"path"`            // absolute
 	KeptUntil Time            `json:"until"`           // when the agent deletes it, unless the disk runs low before
-	Usage     *WorkspaceUsage `json:"usage,omitempty"` // as in Workspace
+	Usage     *WorkspaceUsage `json:"usage,omitempty"` // its disk usage and unsaved work; set only if requested
 	// OnlyIgnoredFiles is true if the directory has no unsaved work. It is then deleted first when the disk runs low.
 	OnlyIgnoredFiles bool `json:"only_ignored,omitempty"`
 }
@@ -175,7 +175,7 @@ type WorkspaceUsage struct {
 // Workspaces answers GET /v1/workspaces.
 type Workspaces struct {
 	Schema     string      `json:"schema"`
-	Workspaces []Workspace `json:"workspaces"`
+	Workspaces []Workspace `json:"workspaces"` // the machine's workspaces
 	// KeptAfterRemoval is nil if the agent is too old to keep work. Such an agent also ignores WorkspaceRequest.BaseRef and
 	// the #! lines of scripts, and takes every WorkspaceRepo.Branch for a branch.
 	KeptAfterRemoval []KeptWorkspace `json:"kept,omitzero"`
@@ -184,7 +184,7 @@ type Workspaces struct {
 // WorkspaceRemoved answers a RemoveWorkspaceRequest.
 type WorkspaceRemoved struct {
 	Schema string `json:"schema"` // SchemaWorkspace
-	Name   string `json:"name"`
+	Name   string `json:"name"`   // the workspace's name
 	// CleanupError holds the error if the cleanup script failed. The workspace is removed regardless.
 	CleanupError      string `json:"cleanup_error"`
 	CleanupOutputTail string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
@@ -200,10 +200,10 @@ type WorkspaceUnsaved struct {
 
 // UnsavedCheckout counts the work in one checkout that exists nowhere else.
 type UnsavedCheckout struct {
-	Path                  string `json:"path"`        // absolute
-	UnpushedCommits       int    `json:"unpushed"`    // commits that no remote-tracking branch contains
-	UncommittedFiles      int    `json:"uncommitted"` // changed and untracked files; a lower limit if there are thousands
-	Stashes               int    `json:"stashes"`
+	Path                  string `json:"path"`            // absolute
+	UnpushedCommits       int    `json:"unpushed"`        // commits that no remote-tracking branch contains
+	UncommittedFiles      int    `json:"uncommitted"`     // changed and untracked files; a lower limit if there are thousands
+	Stashes               int    `json:"stashes"`         // the number of git stashes
 	FilesOutsideCheckouts int    `json:"files,omitempty"` // files outside all checkouts; Path is then the workspace's directory
 	Error                 string `json:"error,omitempty"` // why the numbers may be too low
 }

@@ -17,19 +17,19 @@ const SudoServiceManagerPrefix = "sudo:"
 
 // Link records a machine's SSH destination. Links are never sent to the plane.
 type Link struct {
-	MachineID      string        `json:"machine"`
-	MachineName    string        `json:"name"` // the last known name of the machine
-	Host           string        `json:"host"` // the SSH destination, as the person typed it
-	SSHArgs        []string      `json:"ssh_args,omitempty"`
-	Account        string        `json:"account"`
-	DataDir        string        `json:"data_dir"`
-	RuntimeDir     string        `json:"runtime_dir"`
-	Scope          string        `json:"scope"`
-	ServiceManager string        `json:"service_manager"`
-	ArtifactHash   string        `json:"artifact"`       // content hash of the version last installed
-	LastResult     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
-	LastResultAt   wire.TimeText `json:"at,omitempty"`   // when LastResult was recorded, in RFC 3339 format
-	Audience       string        `json:"audience,omitempty"`
+	MachineID      string        `json:"machine"`            // the machine's ID
+	MachineName    string        `json:"name"`               // the last known name of the machine
+	Host           string        `json:"host"`               // the SSH destination, as the person typed it
+	SSHArgs        []string      `json:"ssh_args,omitempty"` // the SSH options for the connection
+	Account        string        `json:"account"`            // the account that the agent runs as
+	DataDir        string        `json:"data_dir"`           // the agent's data directory
+	RuntimeDir     string        `json:"runtime_dir"`        // the directory with the agent's socket
+	Scope          string        `json:"scope"`              // one of "user" and "system"
+	ServiceManager string        `json:"service_manager"`    // the name of the service manager that runs the agent
+	ArtifactHash   string        `json:"artifact"`           // content hash of the version last installed
+	LastResult     string        `json:"last,omitempty"`     // result of the last connection: ok | host_key_changed | unreachable
+	LastResultAt   wire.TimeText `json:"at,omitempty"`       // when LastResult was recorded, in RFC 3339 format
+	Audience       string        `json:"audience,omitempty"` // the value that an order must name for this machine to accept it
 }
 
 // UsesSudo reports whether the link leads from the person's own account through sudo to root's agent.

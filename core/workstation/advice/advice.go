@@ -17,10 +17,10 @@ import (
 
 // Item is one thing that needs attention.
 type Item struct {
-	Kind     string        `json:"kind"`
-	Problem  string        `json:"problem"`
+	Kind     string        `json:"kind"`               // the kind of problem, as in wire.Notification.ProblemKind
+	Problem  string        `json:"problem"`            // the problem, in words
 	Machines []string      `json:"machines,omitempty"` // the plane names only the first few
-	Steps    []remedy.Step `json:"steps"`
+	Steps    []remedy.Step `json:"steps"`              // what you can do about it
 }
 
 // Facts is the input from which the advice is derived. Parts that the caller may not read are empty.

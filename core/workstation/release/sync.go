@@ -39,18 +39,18 @@ func (s SyncOptions) confirm(doubts ...string) error {
 
 // SyncResult is what a Sync has done for one version, or why it could do nothing.
 type SyncResult struct {
-	Release string `json:"release"`
-	Version string `json:"version"` // empty if the orders remove the release, or if it has an error
-	BatchID string `json:"batch,omitempty"`
+	Release string `json:"release"`         // the release's name
+	Version string `json:"version"`         // empty if the orders remove the release, or if it has an error
+	BatchID string `json:"batch,omitempty"` // the ID of the batch with the new orders
 	// OrderedMachines names the machines that got an order, or would get one in a dry run.
 	OrderedMachines []string `json:"machines"`
 	// HealthCheckOnly means that the orders install nothing, and only restart the version's health check.
 	HealthCheckOnly bool `json:"check_only,omitempty"`
 	// CancelledMachines names the machines whose waiting orders were cancelled, because they no longer apply.
 	CancelledMachines []string                `json:"cancelled,omitempty"`
-	ExpiresAt         wire.Time               `json:"expires_at,omitzero"`
-	MissedMachines    []planner.MissedMachine `json:"missed,omitempty"`
-	Error             *wire.ErrorDetail       `json:"error,omitempty"`
+	ExpiresAt         wire.Time               `json:"expires_at,omitzero"` // when the new orders expire
+	MissedMachines    []planner.MissedMachine `json:"missed,omitempty"`    // the machines that needed an order but did not get one
+	Error             *wire.ErrorDetail       `json:"error,omitempty"`     // why nothing could be done; absent on success
 }
 
 // Sync creates and cancels orders so that each machine gets the version that it should have. It handles the oldest

@@ -42,8 +42,8 @@ type JoinFiles struct {
 
 // Names has sorted names of images and of admitted machines. They are not escaped.
 type Names struct {
-	Images     []string `json:"images,omitempty"`
-	Admissions []string `json:"admissions,omitempty"`
+	Images     []string `json:"images,omitempty"`     // the names of the images, sorted
+	Admissions []string `json:"admissions,omitempty"` // the names of the admitted machines, sorted
 }
 
 // FindJoinFiles asks the plane and reads the team's directory. After an error, the result has what FindJoinFiles has found so far.

@@ -18,14 +18,14 @@ import (
 
 // Access describes what one key, user or token can do, on which machines, and until when.
 type Access struct {
-	HolderName string `json:"name"`
-	// Role is administrator, member, limited or viewer for a key in the member list. For access from outside the member
-	// list, it is "signer" (a key on a machine), "person" (a login at the plane) or "token".
+	HolderName string `json:"name"` // the name of the user or token
+	// Role is one of "administrator", "member", "limited", "viewer", "signer", "person" and "token". The last three are
+	// access from outside the member list: a key on a machine, a login at the plane, and a token.
 	Role           string    `json:"role"`
-	InMemberList   bool      `json:"listed"`
-	KeyFingerprint string    `json:"key,omitempty"` // a fingerprint
-	MayDo          string    `json:"may"`
-	Until          wire.Time `json:"until,omitzero"`
+	InMemberList   bool      `json:"listed"`         // true if the member list has the key
+	KeyFingerprint string    `json:"key,omitempty"`  // a fingerprint
+	MayDo          string    `json:"may"`            // what the holder may do, in words
+	Until          wire.Time `json:"until,omitzero"` // when the access expires; absent if it does not
 	// Everywhere is true for a key in the member list that is not restricted with --on. For a restricted key or a "signer",
 	// Machines names the machines that it has access to. A "person" or "token" has neither, because its access is to the plane.
 	Everywhere bool     `json:"everywhere"`
@@ -44,7 +44,7 @@ type Access struct {
 	// PlanePerson and PlaneRole are the user and role that the key logs in as at the plane. They are empty if the key has no
 	// login, or if the caller may not list users.
 	PlanePerson string `json:"person,omitempty"`
-	PlaneRole   string `json:"plane_role,omitempty"`
+	PlaneRole   string `json:"plane_role,omitempty"` // the key's role at the plane, as in wire.Person.Role; absent like PlanePerson
 }
 
 // AccessRecords holds the plane's records of who has access: its users, its tokens and each machine's signers. A field is
@@ -244,9 +244,9 @@ func ExpiringKeys(v *teamdir.View, now time.Time) (expiring []KeyExpiry) {
 
 // KeyExpiry says when a member's key expires.
 type KeyExpiry struct {
-	MemberName     string    `json:"name"`
-	KeyFingerprint string    `json:"key"` // a fingerprint
-	Until          wire.Time `json:"until"`
+	MemberName     string    `json:"name"`  // the member who owns the key
+	KeyFingerprint string    `json:"key"`   // a fingerprint
+	Until          wire.Time `json:"until"` // when the key expires
 	// OtherKeyExpiryDiffers is true if the member has another key with a different expiry, so that a command to extend this key
 	// must name it.
 	OtherKeyExpiryDiffers bool `json:"-"`

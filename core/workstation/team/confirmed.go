@@ -12,8 +12,8 @@ import (
 
 // UnexplainedSigner is a signer that is not in the team, or has more rights than the team gives it.
 type UnexplainedSigner struct {
-	Fingerprint string   `json:"fingerprint"`
-	Machines    []string `json:"machines"`
+	Fingerprint string   `json:"fingerprint"` // the key's fingerprint, as ssh-keygen -l prints it
+	Machines    []string `json:"machines"`    // the names of the machines that accept the key
 }
 
 // signerAudit checks whether removed keys are really gone, by comparing the machines' signed reports with the team's

@@ -14,10 +14,10 @@ import (
 
 // LabelDispute is a machine whose labels at the plane differ from the signed labels in the team's entry.
 type LabelDispute struct {
-	MachineID   string            `json:"machine"`
-	MachineName string            `json:"name"`
-	PlaneLabels map[string]string `json:"plane"`
-	EntryLabels map[string]string `json:"entry"`
+	MachineID   string            `json:"machine"` // the machine's ID
+	MachineName string            `json:"name"`    // the machine's name
+	PlaneLabels map[string]string `json:"plane"`   // the labels at the plane
+	EntryLabels map[string]string `json:"entry"`   // the signed labels in the team's entry
 }
 
 // NewLabelDispute returns a dispute with copies of both sets of labels. It drops malformed labels from the plane's set.

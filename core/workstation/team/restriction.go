@@ -41,9 +41,9 @@ func PlaneUserNames(v *teamdir.View, persons []wire.Person, member string) (name
 
 // UnappliedRestriction is a key that the team has restricted, but that can still run anything on some machines.
 type UnappliedRestriction struct {
-	Person               string   `json:"person"`
-	Fingerprint          string   `json:"fingerprint"`
-	UnrestrictedMachines []string `json:"machines"`
+	Person               string   `json:"person"`      // the user who owns the key
+	Fingerprint          string   `json:"fingerprint"` // the key's fingerprint, as ssh-keygen -l prints it
+	UnrestrictedMachines []string `json:"machines"`    // the names of the machines that still give the key full access
 }
 
 // unappliedRestrictions returns the restrictions that machines have not applied, according to their last reports.

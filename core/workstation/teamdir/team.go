@@ -80,16 +80,16 @@ type KeyAddition struct {
 
 // Person is a member of the team, including the keys and workstations that they added for themselves.
 type Person struct {
-	Name          string   `json:"name"`
-	Admin         bool     `json:"admin"`
-	Keys          []Key    `json:"keys"`
+	Name          string   `json:"name"`              // the member's name
+	Admin         bool     `json:"admin"`             // true if the member administers the team
+	Keys          []Key    `json:"keys"`              // the member's SSH keys
 	ReaderAgeKeys []string `json:"readers,omitempty"` // the public age keys of the user's workstations
 }
 
 // Key is an SSH key of a Person.
 type Key struct {
-	Fingerprint string `json:"fingerprint"`
-	SignerLine  string `json:"line"` // as in a file of signers
+	Fingerprint string `json:"fingerprint"` // the key's fingerprint, as ssh-keygen -l prints it
+	SignerLine  string `json:"line"`        // as in a file of signers
 	// Limited is true if SignerLine restricts what the key may do. A limited key cannot sign anything in the directory.
 	Limited bool `json:"limited,omitempty"`
 	// AddedWithFingerprint is set if the member added this key with fleet team add-key. It is the fingerprint of the key that

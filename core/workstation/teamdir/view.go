@@ -72,8 +72,8 @@ type ChainView struct {
 
 // ForkBranch describes the newest member list on one branch of a fork.
 type ForkBranch struct {
-	HeadListPin    teamlist.Digest `json:"pin"`
-	HeadListNumber int64           `json:"number"`
+	HeadListPin    teamlist.Digest `json:"pin"`    // the digest of the list, as for --team-pin
+	HeadListNumber int64           `json:"number"` // the version number of the list
 	Signer         string          `json:"signer"` // a fingerprint
 }
 

@@ -14,9 +14,9 @@ import (
 
 // Selection says which machines a release is for, now and later. An empty one selects all.
 type Selection struct {
-	LabelSelector string   `json:"selector,omitempty"`
-	Names         []string `json:"names,omitempty"` // names, IDs and patterns
-	Except        []string `json:"except,omitempty"`
+	LabelSelector string   `json:"selector,omitempty"` // the label selector, as for -l
+	Names         []string `json:"names,omitempty"`    // names, IDs and patterns
+	Except        []string `json:"except,omitempty"`   // the names, IDs and patterns of the excluded machines
 	// Or lists alternative selections: a machine that matches any of them is selected too. They have no Or of their
 	// own.
 	Or []Selection `json:"or,omitempty"`

@@ -14,9 +14,9 @@ import (
 
 // Summary is the state of one release, as fleet release ls --json prints it.
 type Summary struct {
-	Name string `json:"name"`
-	// Latest is the version that was published last. LatestGood is the latest good one, and SelectionForLatestGood has its
-	// machines.
+	Name string `json:"name"` // the release's name
+	// Latest is the version that was published last. LatestGood is the latest good one, and SelectionForLatestGood has
+	// its machines. A version is null if there is none.
 	Latest                 *VersionSummary   `json:"latest"`
 	LatestGood             *VersionSummary   `json:"good"`
 	SelectionForLatestGood history.Selection `json:"for"`
@@ -43,13 +43,14 @@ type Summary struct {
 	Ambiguities []Ambiguity `json:"-"`
 	// UnsentRevisions lists the versions that were stored, but whose batch never reached the plane.
 	UnsentRevisions []UnsentRevision `json:"-"`
-	// BlockingProblem says why fleet cannot create orders for the release, such as a gap or a held version.
+	// BlockingProblem says why fleet cannot create orders for the release, such as a gap or a held version. It is absent
+	// if fleet can.
 	BlockingProblem *wire.ErrorDetail `json:"problem,omitempty"`
 	ProblemSteps    []remedy.Step     `json:"-"`
 	// HeldReason says why a version in force is held. It is set even if BlockingProblem reports something else.
 	HeldReason string           `json:"-"`
 	Counts     Counts           `json:"counts"`
-	Machines   []MachineSummary `json:"machines"`
+	Machines   []MachineSummary `json:"machines"` // the state of each machine
 }
 
 // Ring is a version with the machines that should have it.
@@ -62,24 +63,24 @@ type Ring struct {
 
 // VersionSummary describes a version.
 type VersionSummary struct {
-	Version      string             `json:"version"`
-	Number       int64              `json:"number"`
-	SignedAt     wire.Time          `json:"signed_at"`
-	SignedBy     string             `json:"signed_by"`
-	State        string             `json:"state"` // Good, Unproven, Failed, Cancelled or Undecided
-	Batch        string             `json:"batch"` // as PERSON:ID; empty if the plane does not have it
-	PublishedFor *history.Selection `json:"for,omitempty"`
+	Version      string             `json:"version"`            // the version's name
+	Number       int64              `json:"number"`             // the version's position in the release's history
+	SignedAt     wire.Time          `json:"signed_at"`          // when the version was signed
+	SignedBy     string             `json:"signed_by"`          // who signed the version
+	State        string             `json:"state"`              // one of "good", "unproven", "failed", "cancelled" and "undecided"
+	Batch        string             `json:"batch"`              // as PERSON:ID; empty if the plane does not have it
+	PublishedFor *history.Selection `json:"for,omitempty"`      // the machines it was published for; absent if fleet cannot read that
 	Promoted     bool               `json:"promoted,omitempty"` // the other fields describe a promotion of the version
 }
 
 // Counts counts the machines of a release by their states.
 type Counts struct {
-	Current   int `json:"current"`
-	Behind    int `json:"behind"`
-	Failed    int `json:"failed"`
-	Unhealthy int `json:"unhealthy"`
-	Ahead     int `json:"ahead"`
-	Frozen    int `json:"frozen,omitempty"`
+	Current   int `json:"current"`          // the number of machines that have their version
+	Behind    int `json:"behind"`           // the number of machines that still need it
+	Failed    int `json:"failed"`           // the number of machines on which it failed
+	Unhealthy int `json:"unhealthy"`        // the number of machines whose health check fails
+	Ahead     int `json:"ahead"`            // the number of machines with a later version
+	Frozen    int `json:"frozen,omitempty"` // the number of machines that a freeze holds back
 }
 
 func (c *Counts) add(state string) {
@@ -101,15 +102,15 @@ func (c *Counts) add(state string) {
 
 // MachineSummary is the state of one machine in a release.
 type MachineSummary struct {
-	ID               string `json:"id"`
-	Name             string `json:"name"`
-	Presence         string `json:"presence"`
-	State            string `json:"state"`   // see package releasestate
-	InstalledVersion string `json:"version"` // empty if it has none
-	TargetVersion    string `json:"target"`  // the version that it should have; empty if no good version selects it
+	ID               string `json:"id"`       // the machine's ID
+	Name             string `json:"name"`     // the machine's name
+	Presence         string `json:"presence"` // whether the machine checks in, as in wire.Machine.Presence
+	State            string `json:"state"`    // one of "current", "behind", "ahead", "failed", "unhealthy" and "frozen"
+	InstalledVersion string `json:"version"`  // empty if it has none
+	TargetVersion    string `json:"target"`   // the version that it should have; empty if no good version selects it
 	// OpenOrFailedOrder is the ID of the machine's pending or failed order. Why explains the machine's state to the user.
 	OpenOrFailedOrder string `json:"order,omitempty"`
-	OrderOnItsWay     bool   `json:"on_its_way"`
+	OrderOnItsWay     bool   `json:"on_its_way"` // true if the machine has a pending order
 	Why               string `json:"why,omitempty"`
 	// HealthCheckStopped means that the machine no longer runs the version's health check. It then counts as unhealthy.
 	HealthCheckStopped bool `json:"check_stopped,omitempty"`
@@ -117,7 +118,7 @@ type MachineSummary struct {
 	RunsLostVersion bool `json:"lost,omitempty"`
 	// PromotionMayBeLost means that the depot may have lost the promotion that gave the machine its version.
 	PromotionMayBeLost bool `json:"-"`
-	// RemedyKind names the command that would fix the machine, as one of the Remedy constants. It is empty if the machine
+	// RemedyKind names the command that would fix the machine. It is empty if the machine
 	// is fine, or if only a new version would help.
 	RemedyKind string `json:"remedy,omitempty"`
 	// ForeignEntryName is set if the machine still has the per-machine file for a name or KEY=VALUE label that it no longer

@@ -46,10 +46,10 @@ var actionOrder = []Action{ActionInstall, ActionRenewCheck, ActionLeave, ActionC
 
 // Effect is an action, with the versions before and after it.
 type Effect struct {
-	Action      Action           `json:"action"`
-	FromVersion string           `json:"from"`         // the installed version; empty if there is none
-	ToVersion   string           `json:"to,omitempty"` // the version of the order
-	Reason      string           `json:"reason,omitempty"`
+	Action      Action           `json:"action"`           // what happens on the machines; install, check and remove create orders
+	FromVersion string           `json:"from"`             // the installed version; empty if there is none
+	ToVersion   string           `json:"to,omitempty"`     // the version of the order
+	Reason      string           `json:"reason,omitempty"` // why, in words
 	Window      wire.DailyWindow `json:"window,omitempty"` // of the order
 }
 
@@ -64,7 +64,7 @@ type Outcome struct {
 // Change is one effect with the names of all its machines.
 type Change struct {
 	Effect
-	Machines []string `json:"machines"`
+	Machines []string `json:"machines"` // the names of the machines
 }
 
 // GroupOutcomesByEffect groups the outcomes, with the orders first.

@@ -276,8 +276,8 @@ func (p *Planner) withRetryFailed() *Planner {
 
 // MissedMachine is a machine that needed an order but did not get one, with the reason.
 type MissedMachine struct {
-	Machine string           `json:"machine"`
-	Error   wire.ErrorDetail `json:"error"`
+	Machine string           `json:"machine"` // the machine's name, or its ID
+	Error   wire.ErrorDetail `json:"error"`   // why the machine got no order
 	wire.MachineRef
 }
 

@@ -1,4 +1,6 @@
-package api
+// Package knownvalues lists the values of the states, kinds and codes in package wire, for the generators of the
+// OpenAPI description and the JSON Schemas. It reads the source, so it works only in tests.
+package knownvalues
 
 import (
 	"os"
@@ -8,17 +10,17 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/getkin/kin-openapi/openapi3"
-
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// knownValuesKey is used instead of "enum", because a generated client would reject the values of a newer plane.
-const knownValuesKey = "x-extensible-enum"
+// Keyword is used instead of "enum", because a generated client would reject the values of a newer version.
+const Keyword = "x-extensible-enum"
 
-// knownValues returns the values of states and codes, by "TYPE.FIELD". It reads the constants from the source, so a new
-// one shows up as a difference in openapi.json.
-var knownValues = sync.OnceValue(func() map[string][]string {
+// Of returns the values of "TYPE.FIELD", where FIELD is the name in JSON, or nil if they are not listed. A new constant
+// shows up as a difference in the generated files.
+func Of(field string) []string { return byField()[field] }
+
+var byField = sync.OnceValue(func() map[string][]string {
 	presences := []string{wire.Present, wire.Absent, wire.Never}
 	roles := wireConstants(`Role\w+`)
 	orderStates := []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused,
@@ -35,6 +37,8 @@ var knownValues = sync.OnceValue(func() map[string][]string {
 		"MachineCredential.kind":     {wire.KindBearer, wire.KindMTLS},
 		"Blocker.severity":           wireConstants(`Severity\w+`),
 		"Blocker.code":               documentedBlockers(),
+		"Notification.kind":          documentedProblems(),
+		"AuditEntry.action":          auditActions(),
 		"OrderRecord.state":          orderStates,
 		"OrderRecord.code":           slices.DeleteFunc(wireConstants(`Order\w+`), isNoCode),
 		"OrderRecord.awaits":         wireConstants(`Awaits\w+`),
@@ -45,32 +49,52 @@ var knownValues = sync.OnceValue(func() map[string][]string {
 		"Enrolled.status":            append(wireConstants(`Admit\w+`), wire.EnrollDenied),
 		"Person.role":                roles,
 		"RoleRequest.role":           roles,
-		"ErrorDetail.code":           wireConstants(strings.Join(matchesIn("*.go", `wire\.(Code\w+)`), "|")),
+		"ErrorDetail.code":           wireConstants(strings.Join(matchesIn("planed/api/*.go", `wire\.(Code\w+)`), "|")),
 	}
 })
 
-func listKnownValues(s *openapi3.Schema, field string) {
-	if values := knownValues()[field]; values != nil {
-		s.Extensions = map[string]any{knownValuesKey: values}
-	}
-}
-
 // wireConstants returns the values of the lower-case string constants in package wire whose names match a pattern.
 func wireConstants(names string) []string {
-	return matchesIn("../../core/protocol/wire/*.go", `(?m)^(?:\t|const )(?:`+names+`) += "([a-z_]+)"`)
+	return matchesIn("core/protocol/wire/*.go", `(?m)^(?:\t|const )(?:`+names+`) += "([a-z_]+)"`)
 }
 
 // documentedBlockers returns the codes in the reference's table of blockers.
 func documentedBlockers() (codes []string) {
-	for _, cell := range matchesIn("../../docs/reference/states.md", "(?m)^\\| (`[^|]+`) \\| (?:block|warn)") {
+	for _, cell := range matchesIn("docs/reference/states.md", "(?m)^\\| (`[^|]+`) \\| (?:block|warn)") {
 		codes = append(codes, strings.Split(strings.ReplaceAll(cell, "`", ""), ", ")...)
 	}
 	return codes
 }
 
+// documentedProblems returns the kinds in the reference's table of problems.
+func documentedProblems() (kinds []string) {
+	for _, cell := range matchesIn("docs/reference/metrics.md", "(?m)^\\| (`[^|]+`) \\| (?:critical|warning)") {
+		kinds = append(kinds, strings.Split(strings.ReplaceAll(cell, "`", ""), ", ")...)
+	}
+	return kinds
+}
+
+// auditActions returns the actions that the plane writes to its audit log.
+func auditActions() []string {
+	const action = `"((?:machine|credential|order|batch|person|token|enroll|image|backup|plane)\.[a-z_]+)"`
+	actions := []string{wire.ActionAuditPrune, "plane.restore"}
+	for _, dir := range []string{"machine", "order", "store/kvstore"} {
+		actions = append(actions, matchesIn("planed/"+dir+"/*.go", action)...)
+	}
+
+	rotationEvents := []string{wire.StepRoll, wire.StepProve, wire.StepNarrow, wire.RotationDone, wire.RotationAborted, wire.RotationDrilled}
+	for _, event := range append(rotationEvents, matchesIn("planed/rotation/*.go", `Event\(now, [^,]+, "([a-z_]+)"`)...) {
+		actions = append(actions, "rotation."+event)
+	}
+
+	slices.Sort(actions)
+	return slices.Compact(actions)
+}
+
 // matchesIn returns the first submatch of each match in the files, sorted and without duplicates. It skips tests.
+// The glob is relative to the root of the module.
 func matchesIn(glob, pattern string) (found []string) {
-	files, _ := filepath.Glob(glob) // the patterns are valid
+	files, _ := filepath.Glob(filepath.Join(moduleRoot(), glob)) // the patterns are valid
 	for _, file := range files {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
@@ -86,4 +110,15 @@ func matchesIn(glob, pattern string) (found []string) {
 
 	slices.Sort(found)
 	return slices.Compact(found)
+}
+
+// moduleRoot returns the nearest directory with a go.mod, starting at the test's directory.
+func moduleRoot() string {
+	dir, _ := os.Getwd()
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir
+		}
+	}
+	panic("the test does not run inside the module")
 }
