@@ -48,7 +48,7 @@ planed recover-owner --lock-others.
 
 With --webhook-file or --mail-to, the plane reports anything that needs attention. setup sends a
 test message and saves the settings only if that succeeds. Later runs without these flags keep them.
-With --for, the same flags configure one of up to 250 additional destinations, which learns nothing
+With --for, the same flags configure one of up to 250 additional destinations. Each learns nothing
 about other machines. Without --smtp, it gets a copy of the main destination's mail settings.
 
 setup enables the audit file and a nightly backup, and writes the recovery key that decrypts the
