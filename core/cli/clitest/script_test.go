@@ -72,7 +72,7 @@ func TestSmokeScripts(t *testing.T) { runScripts(t, "testdata/smoke") }
 func runScripts(t *testing.T, dir string) {
 	params := scriptParams(t)
 	params.Dir = dir
-	testscript.Run(t, params)
+	testscript.RunT(validatingT{t}, params)
 }
 
 func scriptParams(t *testing.T) testscript.Params {

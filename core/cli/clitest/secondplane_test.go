@@ -59,7 +59,7 @@ func TestScriptsWithSecondPlane(t *testing.T) {
 		return os.WriteFile(filepath.Join(dir, "fleet"), []byte(withSecondPlane), 0o755)
 	}
 
-	testscript.Run(t, params)
+	testscript.RunT(validatingT{t}, params)
 }
 
 // checkSuggestions fails if the log has a command that needs a plane and does not name it. The script has already
