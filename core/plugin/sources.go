@@ -253,5 +253,6 @@ func isSubcommandName(file string) bool {
 }
 
 func errNotPluginName(file string) error {
-	return fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
+	return fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file).
+		WithHint("to install several builds, name their directory or a .tar.gz")
 }

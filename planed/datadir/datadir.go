@@ -390,8 +390,8 @@ func LoadAuthority(dir string, p PlaneConfig) (*ca.Authority, error) {
 
 	file := filepath.Join(dir, fileIntermediateKey)
 	key, keyErr := keystore.Open(context.Background(), file)
-	renewalWasInterrupted := keyErr == nil && (interErr != nil || !keyMatchesCert(key, inter))
-	if renewalWasInterrupted {
+	keyLacksCertificate := keyErr == nil && (interErr != nil || !keyMatchesCert(key, inter))
+	if keyLacksCertificate {
 		c, err := installStagedIntermediate(dir, root, key)
 		if err != nil {
 			return nil, fmt.Errorf("cannot finish an interrupted renewal: %w", err)

@@ -127,8 +127,8 @@ func (v Validity) IsAccepted() bool { return v == Current || v == Next }
 func (r *Row) ClassifySecret(presented secret.Digest) Validity {
 	s := r.classifyIgnoringMTLS(presented)
 	movesToBearer := s == Next && r.MTLS.RequestedKind == Bearer
-	isInvalid := s == Unknown || s == Revoked
-	if !r.MTLS.Enabled || isInvalid || movesToBearer {
+	isUnknownOrRevoked := s == Unknown || s == Revoked
+	if !r.MTLS.Enabled || isUnknownOrRevoked || movesToBearer {
 		return s
 	}
 	return Barred

@@ -140,7 +140,7 @@ func (f *Facts) stepsForOneMachine(c wire.Concern) []remedy.Step {
 // machine may have the name.
 func deleteStep(name, id, who string) remedy.Step {
 	return remedy.Remove("if "+name+" is gone for good", "delete", id).PerformedBy(who).
-		Destroying("its labels, events, waiting orders and access; it would have to join again")
+		Destroying("its labels, waiting orders and access; it would have to join again")
 }
 
 // extraSilenceDays is how many more days of absence the suggested label allows, before fleet reports the machine again.

@@ -26,7 +26,7 @@ func (f *Facts) nameConflictItems() (items []Item) {
 				remedy.Fix("if you need both", "rename", other, "NAME").WithPlaceholder().PerformedBy(who),
 				remedy.Remove("if "+other+" is the successor, give it the labels that it needs, and rename it to "+argOrMalformed(name)+" after you run",
 					"delete", holder).PerformedBy(who).
-					Destroying("the old machine's labels, events, waiting orders and access")),
+					Destroying("the old machine's labels, waiting orders and access")),
 		})
 	}
 

@@ -20,7 +20,7 @@ type PluginDrift struct {
 func (f *Facts) pluginItems() (items []Item) {
 	who := f.Caller.fullMemberToAsk()
 	for _, d := range f.PluginDrifts {
-		pinned := fmt.Sprintf("the team's %s %s", d.Name, d.Version)
+		pinned := fmt.Sprintf("the team's build of %s %s", d.Name, d.Version)
 		if len(d.Outdated) > 0 {
 			update := remedy.Fix("", updateArgs(d.Outdated)...)
 			items = append(items, machinesItem("plugin_outdated", "without "+pinned, d.Outdated, update.PerformedBy(who)))
