@@ -33,7 +33,7 @@ func authorFingerprint(o *wire.Order, signer wire.Signer) string {
 }
 
 // healthScriptFor returns the check that stays after an order, or nil.
-func (a releaseHealthChecks) healthScriptFor(o *wire.Order, req wire.SessionRequest) *release.HealthScript {
+func (r releaseHealthChecks) healthScriptFor(o *wire.Order, req wire.SessionRequest) *release.HealthScript {
 	if o.Phases == nil || o.Phases.Verify == nil || o.Release.IsRemoval() {
 		return nil
 	}
@@ -50,26 +50,26 @@ func (a releaseHealthChecks) healthScriptFor(o *wire.Order, req wire.SessionRequ
 	}
 
 	if o.Each != nil {
-		c.Env["FLEET_EACH"] = wire.Exact(filepath.Join(a.releases.PerMachineFileDir(req.ID), string(o.Each.Name)))
+		c.Env["FLEET_EACH"] = wire.Exact(filepath.Join(r.releases.PerMachineFileDir(req.ID), string(o.Each.Name)))
 	}
 
 	return c
 }
 
 // ownAndPreviousChecks returns the checks that the carrier of an order runs, or nil unless the order has a release and phases.
-func (a releaseHealthChecks) ownAndPreviousChecks(ctx context.Context, o *wire.Order, req wire.SessionRequest) *orderrun.ReleaseChecks {
+func (r releaseHealthChecks) ownAndPreviousChecks(ctx context.Context, o *wire.Order, req wire.SessionRequest) *orderrun.ReleaseChecks {
 	if o.Release == nil || o.Phases == nil {
 		return nil
 	}
 
-	checks := &orderrun.ReleaseChecks{EachFileDir: wire.Exact(a.releases.PerMachineFileDir(req.ID))}
-	if own := a.healthScriptFor(o, req); own != nil {
-		checks.OwnVersion = a.buildVerifyScript(ctx, req.ID, own)
+	checks := &orderrun.ReleaseChecks{EachFileDir: wire.Exact(r.releases.PerMachineFileDir(req.ID))}
+	if own := r.healthScriptFor(o, req); own != nil {
+		checks.OwnVersion = r.buildVerifyScript(ctx, req.ID, own)
 	}
 
-	for _, v := range a.releases.Current() {
+	for _, v := range r.releases.Current() {
 		if v.Name == o.Release.Name && v.CheckedByScript {
-			checks.PreviousVersion, _ = a.loadIfAuthorValid(ctx, v) // a check that is stopped or damaged counts as none
+			checks.PreviousVersion, _ = r.loadIfAuthorValid(ctx, v) // a check that is stopped or damaged counts as none
 		}
 	}
 
@@ -78,24 +78,24 @@ func (a releaseHealthChecks) ownAndPreviousChecks(ctx context.Context, o *wire.O
 
 // reassignCheckAuthor gives the check of a version that the machine has to the author of a new order of that version. A limited key
 // cannot adopt a check, because the script need not be one of its own.
-func (a releaseHealthChecks) reassignCheckAuthor(o *wire.Order, signer wire.Signer) {
+func (r releaseHealthChecks) reassignCheckAuthor(o *wire.Order, signer wire.Signer) {
 	if signer.HasAllowlist() {
 		return
 	}
-	if err := a.releases.SetCheckAuthor(o.Release.Name, authorFingerprint(o, signer)); err != nil {
-		a.Log.Warn("cannot change the author of a check", "release", o.Release.Name, "error", err)
+	if err := r.releases.SetCheckAuthor(o.Release.Name, authorFingerprint(o, signer)); err != nil {
+		r.Log.Warn("cannot change the author of a check", "release", o.Release.Name, "error", err)
 	}
 }
 
 // buildVerifyScript has the variables and the directory of the check's order, but not the order's files.
-func (a releaseHealthChecks) buildVerifyScript(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
-	dir := a.Account.ExpandHome(string(c.WorkDir))
+func (r releaseHealthChecks) buildVerifyScript(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
+	dir := r.Account.ExpandHome(string(c.WorkDir))
 	if !filepath.IsAbs(dir) {
-		dir = filepath.Join(a.Account.Home, dir)
+		dir = filepath.Join(r.Account.Home, dir)
 	}
 
-	permanent := &orderrun.VerifyScript{Script: c.Script, ScriptPath: wire.Exact(a.releases.HealthScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
-	for _, variable := range a.healthCheckEnviron(ctx) {
+	permanent := &orderrun.VerifyScript{Script: c.Script, ScriptPath: wire.Exact(r.releases.HealthScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
+	for _, variable := range r.healthCheckEnviron(ctx) {
 		permanent.Env = append(permanent.Env, wire.Exact(variable))
 	}
 
@@ -107,22 +107,22 @@ func (a releaseHealthChecks) buildVerifyScript(ctx context.Context, session stri
 }
 
 // loadIfAuthorValid returns the check of a version, or an order.NotStartedError error if the check must not start.
-func (a releaseHealthChecks) loadIfAuthorValid(ctx context.Context, v release.Version) (*orderrun.VerifyScript, error) {
-	c, _, err := a.releases.ReadHealthScript(v)
+func (r releaseHealthChecks) loadIfAuthorValid(ctx context.Context, v release.Version) (*orderrun.VerifyScript, error) {
+	c, _, err := r.releases.ReadHealthScript(v)
 	if err == nil && c.AuthorFingerprint() != "" {
-		err = order.CheckAuthorStillValid(a.readableSigners, OrderAudience(a.Dirs.Data), c.AuthorFingerprint(), &v.ReleaseMark, a.readClocks())
+		err = order.CheckAuthorStillValid(r.readableSigners, OrderAudience(r.Dirs.Data), c.AuthorFingerprint(), &v.ReleaseMark, r.readClocks())
 	}
 	if err != nil {
 		return nil, err
 	}
-	return a.buildVerifyScript(ctx, v.InstallSessionID, &c), nil
+	return r.buildVerifyScript(ctx, v.InstallSessionID, &c), nil
 }
 
 // forCurrentVersions returns the health checks of the current versions.
-func (a releaseHealthChecks) forCurrentVersions() (checks []health.Check) {
-	for _, v := range a.releases.Current() {
+func (r releaseHealthChecks) forCurrentVersions() (checks []health.Check) {
+	for _, v := range r.releases.Current() {
 		if v.CheckedByScript {
-			run := func(ctx context.Context) health.Outcome { return a.runUnlessDeploying(ctx, v) }
+			run := func(ctx context.Context) health.Outcome { return r.runUnlessDeploying(ctx, v) }
 			checks = append(checks, health.Check{Name: releaseCheckName(v), Timeout: releaseCheckTimeout, Run: run})
 		}
 	}
@@ -130,19 +130,19 @@ func (a releaseHealthChecks) forCurrentVersions() (checks []health.Check) {
 }
 
 // runUnlessDeploying has no outcome while another version is being installed, which can stop what the check looks at.
-func (a releaseHealthChecks) runUnlessDeploying(ctx context.Context, v release.Version) health.Outcome {
-	if a.releases.IsDeploying(v.Name) {
+func (r releaseHealthChecks) runUnlessDeploying(ctx context.Context, v release.Version) health.Outcome {
+	if r.releases.IsDeploying(v.Name) {
 		return health.Outcome{}
 	}
-	outcome := a.run(ctx, v)
-	if a.releases.IsDeploying(v.Name) {
+	outcome := r.run(ctx, v)
+	if r.releases.IsDeploying(v.Name) {
 		return health.Outcome{}
 	}
 	return outcome
 }
 
-func (a releaseHealthChecks) run(ctx context.Context, v release.Version) health.Outcome {
-	c, err := a.loadIfAuthorValid(ctx, v)
+func (r releaseHealthChecks) run(ctx context.Context, v release.Version) health.Outcome {
+	c, err := r.loadIfAuthorValid(ctx, v)
 	if notStarted, ok := errors.AsType[*order.NotStartedError](err); ok {
 		if notStarted.Code == wire.OrderAuthorEnded {
 			return health.Outcome{State: wire.HealthStopped, Reason: "if you trust the version, run: fleet release keep " + v.Name}
@@ -158,7 +158,7 @@ func (a releaseHealthChecks) run(ctx context.Context, v release.Version) health.
 		return health.CannotStartOutcome(err)
 	}
 
-	outcome := health.Execute(ctx, a.sessions.NewHealthCheckJob(), cmd.Args[0], cmd.Dir, cmd.Env, cmd.Args[1:]...)
+	outcome := health.Execute(ctx, r.sessions.NewHealthCheckJob(), cmd.Args[0], cmd.Dir, cmd.Env, cmd.Args[1:]...)
 	if outcome.State == wire.HealthWarning { // a verification knows only success and failure
 		outcome.State = wire.HealthCritical
 	}

@@ -38,24 +38,24 @@ func newRequestHandler() *planeRequestHandler {
 
 // setPending replaces the pending request with the one whose timestamp is `at`. If `at` is nil, the plane has no open
 // request, and setPending only drops the pending one. Only the check-in loop calls it, so the channel send never blocks.
-func (w *planeRequestHandler) setPending(at *time.Time, lines int) {
+func (h *planeRequestHandler) setPending(at *time.Time, lines int) {
 	select {
-	case <-w.pending:
+	case <-h.pending:
 	default:
 	}
 	if at != nil {
-		w.pending <- planeRequest{*at, lines}
+		h.pending <- planeRequest{*at, lines}
 	}
 }
 
-// run calls `answer` for each unanswered request until the context ends. On success, `answer` must set w.lastAnsweredStamp.
-func (w *planeRequestHandler) run(ctx context.Context, answer func(planeRequest)) {
+// run calls `answer` for each unanswered request until the context ends. On success, `answer` must set h.lastAnsweredStamp.
+func (h *planeRequestHandler) run(ctx context.Context, answer func(planeRequest)) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case r := <-w.pending:
-			if last := w.lastAnsweredStamp.Load(); last == nil || !last.Equal(r.requestedAt) {
+		case r := <-h.pending:
+			if last := h.lastAnsweredStamp.Load(); last == nil || !last.Equal(r.requestedAt) {
 				answer(r)
 			}
 		}

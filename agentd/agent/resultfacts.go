@@ -20,20 +20,20 @@ type resultEnrichingClient struct {
 }
 
 // ReportOrder implements order.PlaneClient.
-func (p resultEnrichingClient) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+func (c resultEnrichingClient) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
-		p.agent.addWarningAndDownload(&r, id)
-		r.Facts = p.agent.facts.CollectWithTimeout(factsTimeout)
-		r.Releases = BuildReleaseReport(p.agent.releases, p.agent.healthChecks)
+		c.agent.addWarningAndDownload(&r, id)
+		r.Facts = c.agent.facts.CollectWithTimeout(factsTimeout)
+		r.Releases = BuildReleaseReport(c.agent.releases, c.agent.healthChecks)
 		facts, _ := json.Marshal(r.Facts)
 		releases, _ := json.Marshal(r.Releases)
 		if len(facts)+len(releases) > wire.MaxReportedFactsBytes {
 			r.Facts = nil
-			p.agent.checkInSoon()
+			c.agent.checkInSoon()
 		}
 	}
 
-	return p.PlaneClient.ReportOrder(ctx, id, r)
+	return c.PlaneClient.ReportOrder(ctx, id, r)
 }
 
 // addWarningAndDownload completes the result of an order. The session has these parts, because the journal's format is fixed.

@@ -25,14 +25,14 @@ type fileRequestSet struct {
 }
 
 // admitOrEvict registers a request. It returns nil if the limit is reached and no request is slow enough to evict.
-func (c *fileRequestSet) admitOrEvict(w http.ResponseWriter) *fileRequest {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (s *fileRequestSet) admitOrEvict(w http.ResponseWriter) *fileRequest {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	if len(c.open) >= maxFileRequests {
+	if len(s.open) >= maxFileRequests {
 		var slowest *fileRequest
 		longest := slowClientThreshold
-		for n := range c.open {
+		for n := range s.open {
 			if waited := n.currentClientWait(); waited >= longest {
 				slowest, longest = n, waited
 			}
@@ -43,28 +43,28 @@ func (c *fileRequestSet) admitOrEvict(w http.ResponseWriter) *fileRequest {
 		}
 
 		slowest.abort()
-		delete(c.open, slowest)
+		delete(s.open, slowest)
 	}
 
-	if c.open == nil {
-		c.open = map[*fileRequest]struct{}{}
+	if s.open == nil {
+		s.open = map[*fileRequest]struct{}{}
 	}
 
 	n := &fileRequest{rc: http.NewResponseController(w)}
-	c.open[n] = struct{}{}
+	s.open[n] = struct{}{}
 	return n
 }
 
-func (c *fileRequestSet) count() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.open)
+func (s *fileRequestSet) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.open)
 }
 
-func (c *fileRequestSet) end(n *fileRequest) {
-	c.mu.Lock()
-	delete(c.open, n)
-	c.mu.Unlock()
+func (s *fileRequestSet) end(n *fileRequest) {
+	s.mu.Lock()
+	delete(s.open, n)
+	s.mu.Unlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.timedOut { // clear the deadlines for the next request on this connection
@@ -87,49 +87,49 @@ type fileRequest struct {
 
 // timedTransfer performs one read or write on the client's connection. It sets a deadline with setDeadline() and then
 // calls do(p).
-func (n *fileRequest) timedTransfer(p []byte, do func([]byte) (int, error), setDeadline func(time.Time) error) (int, error) {
-	n.mu.Lock()
-	n.ioPendingSince, n.setDeadline = time.Now(), setDeadline
-	if n.timedOut {
+func (r *fileRequest) timedTransfer(p []byte, do func([]byte) (int, error), setDeadline func(time.Time) error) (int, error) {
+	r.mu.Lock()
+	r.ioPendingSince, r.setDeadline = time.Now(), setDeadline
+	if r.timedOut {
 		setDeadline(longAgo)
 	} else {
-		setDeadline(n.ioPendingSince.Add(stallTimeout))
+		setDeadline(r.ioPendingSince.Add(stallTimeout))
 	}
-	n.mu.Unlock()
+	r.mu.Unlock()
 
 	done, err := do(p)
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	n.pieceClientWait += time.Since(n.ioPendingSince)
-	n.ioPendingSince = time.Time{}
-	if n.pieceBytesDone += done; n.pieceBytesDone >= pieceSize {
-		n.pieceBytesDone, n.pieceClientWait = 0, 0
+	r.pieceClientWait += time.Since(r.ioPendingSince)
+	r.ioPendingSince = time.Time{}
+	if r.pieceBytesDone += done; r.pieceBytesDone >= pieceSize {
+		r.pieceBytesDone, r.pieceClientWait = 0, 0
 	}
 
-	n.timedOut = n.timedOut || errors.Is(err, os.ErrDeadlineExceeded)
+	r.timedOut = r.timedOut || errors.Is(err, os.ErrDeadlineExceeded)
 	return done, err
 }
 
 // currentClientWait returns how long the client has kept agentd waiting for the current piece, or 0 if
 // agentd is not waiting.
-func (n *fileRequest) currentClientWait() time.Duration {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.ioPendingSince.IsZero() {
+func (r *fileRequest) currentClientWait() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ioPendingSince.IsZero() {
 		return 0
 	}
-	return n.pieceClientWait + time.Since(n.ioPendingSince)
+	return r.pieceClientWait + time.Since(r.ioPendingSince)
 }
 
 // longAgo is a time in the past. Setting it as a deadline interrupts pending reads and writes.
 var longAgo = time.Unix(1, 0)
 
 // abort ends the request because its client is too slow.
-func (n *fileRequest) abort() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.timedOut = true; !n.ioPendingSince.IsZero() {
-		n.setDeadline(longAgo)
+func (r *fileRequest) abort() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.timedOut = true; !r.ioPendingSince.IsZero() {
+		r.setDeadline(longAgo)
 	}
 }

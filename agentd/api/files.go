@@ -225,8 +225,8 @@ type deadlineWriter struct {
 	*fileRequest
 }
 
-func (m deadlineWriter) Write(p []byte) (int, error) {
-	return m.timedTransfer(p, m.Writer.Write, m.rc.SetWriteDeadline)
+func (w deadlineWriter) Write(p []byte) (int, error) {
+	return w.timedTransfer(p, w.Writer.Write, w.rc.SetWriteDeadline)
 }
 
 // deadlineReader reads the request body, setting a deadline for each piece.
@@ -235,8 +235,8 @@ type deadlineReader struct {
 	*fileRequest
 }
 
-func (c deadlineReader) Read(p []byte) (int, error) {
-	n, err := c.timedTransfer(p, c.Reader.Read, c.rc.SetReadDeadline)
+func (r deadlineReader) Read(p []byte) (int, error) {
+	n, err := r.timedTransfer(p, r.Reader.Read, r.rc.SetReadDeadline)
 	switch {
 	case err == nil || err == io.EOF:
 	case errors.Is(err, os.ErrDeadlineExceeded):

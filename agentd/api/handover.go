@@ -10,44 +10,44 @@ import (
 // keeps queueing new connections. The rest are accepted connections that have not been read from yet.
 type HandoverFiles []*os.File
 
-// Close closes the files that remain in l. It skips those that were already taken as a listener or connection.
-func (l HandoverFiles) Close() {
-	for i, f := range l {
+// Close closes the files that remain in h. It skips those that were already taken as a listener or connection.
+func (h HandoverFiles) Close() {
+	for i, f := range h {
 		if f != nil {
 			f.Close()
-			l[i] = nil
+			h[i] = nil
 		}
 	}
 }
 
-func (l HandoverFiles) takeListener() net.Listener {
-	if len(l) == 0 || l[0] == nil {
+func (h HandoverFiles) takeListener() net.Listener {
+	if len(h) == 0 || h[0] == nil {
 		return nil
 	}
-	s, err := net.FileListener(l[0])
-	l[0].Close()
-	l[0] = nil
+	s, err := net.FileListener(h[0])
+	h[0].Close()
+	h[0] = nil
 	if err != nil {
 		return nil
 	}
 	return s
 }
 
-func (l HandoverFiles) takeConns() (out []net.Conn) {
-	for i := 1; i < len(l); i++ {
-		if c, err := net.FileConn(l[i]); err == nil {
+func (h HandoverFiles) takeConns() (out []net.Conn) {
+	for i := 1; i < len(h); i++ {
+		if c, err := net.FileConn(h[i]); err == nil {
 			out = append(out, c)
 		}
-		l[i].Close()
-		l[i] = nil
+		h[i].Close()
+		h[i] = nil
 	}
 	return out
 }
 
 // FormatFDs returns the file descriptors as a comma-separated list.
-func (l HandoverFiles) FormatFDs() string {
+func (h HandoverFiles) FormatFDs() string {
 	out := ""
-	for i, f := range l {
+	for i, f := range h {
 		if i > 0 {
 			out += ","
 		}

@@ -55,18 +55,18 @@ type Monitor struct {
 }
 
 // Init must be called before any other method.
-func (r *Monitor) Init() {
-	r.measureRequested, r.workStarted = make(chan struct{}, 1), make(chan struct{}, 1)
+func (m *Monitor) Init() {
+	m.measureRequested, m.workStarted = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
 // LastRounded returns the rounded values, or nil before the first measurement. It never waits.
-func (r *Monitor) LastRounded() *wire.Capacity { return r.last.Load() }
+func (m *Monitor) LastRounded() *wire.Capacity { return m.last.Load() }
 
 // MeasureSoon asks for a measurement. It does not wait.
-func (r *Monitor) MeasureSoon() { trySignal(r.measureRequested) }
+func (m *Monitor) MeasureSoon() { trySignal(m.measureRequested) }
 
 // WorkStarted makes the Monitor measure frequently until all sessions and orders have ended. It does not wait.
-func (r *Monitor) WorkStarted() { trySignal(r.workStarted) }
+func (m *Monitor) WorkStarted() { trySignal(m.workStarted) }
 
 func trySignal(ch chan struct{}) {
 	select {
@@ -77,52 +77,52 @@ func trySignal(ch chan struct{}) {
 
 // Run takes a first measurement and then measures on request, until the context ends. It does not poll while
 // the machine is idle, to avoid waking the process.
-func (r *Monitor) Run(ctx context.Context) {
+func (m *Monitor) Run(ctx context.Context) {
 	var busy <-chan time.Time
-	r.MeasureSoon()
+	m.MeasureSoon()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.workStarted:
+		case <-m.workStarted:
 			if busy == nil {
 				busy = time.After(busyInterval)
 			}
 			continue
 		case <-busy:
-		case <-r.measureRequested:
+		case <-m.measureRequested:
 		}
 
-		r.MeasureNow()
+		m.MeasureNow()
 		busy = nil
-		if c := r.LastRounded(); c != nil && c.Sessions+c.Orders > 0 {
+		if c := m.LastRounded(); c != nil && c.Sessions+c.Orders > 0 {
 			busy = time.After(busyInterval)
 		}
 	}
 }
 
 // MeasureNow takes a measurement synchronously and stores the result.
-func (r *Monitor) MeasureNow() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (m *Monitor) MeasureNow() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	c, err := r.Measure()
+	c, err := m.Measure()
 	if err != nil {
 		return // no need to log: the probes hit the same error and log it
 	}
 
-	before, below := r.LastRounded(), floorsBelow(c)
+	before, below := m.LastRounded(), floorsBelow(c)
 	if before == nil {
-		before, r.lastNotifiedFloors = &wire.Capacity{}, below
+		before, m.lastNotifiedFloors = &wire.Capacity{}, below
 	}
 
 	c.Load = roundLoadSticky(before.Load, c.Load)
 	c.MemoryBytes = roundBytesSticky(before.MemoryBytes, c.MemoryBytes)
 	c.DiskBytes = roundBytesSticky(before.DiskBytes, c.DiskBytes)
-	r.last.Store(&c)
-	if below != r.lastNotifiedFloors && time.Since(r.floorNotifiedAt) >= minFloorNotifyInterval {
-		r.lastNotifiedFloors, r.floorNotifiedAt = below, time.Now()
-		r.OnFloorCrossed()
+	m.last.Store(&c)
+	if below != m.lastNotifiedFloors && time.Since(m.floorNotifiedAt) >= minFloorNotifyInterval {
+		m.lastNotifiedFloors, m.floorNotifiedAt = below, time.Now()
+		m.OnFloorCrossed()
 	}
 }
 

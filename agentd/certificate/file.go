@@ -44,12 +44,12 @@ type KeyPair struct {
 	renewFraction float64 // the certificate is renewed after this fraction of its lifetime
 }
 
-// HasSameKey reports whether h and o hold the same key.
-func (h *KeyPair) HasSameKey(o *KeyPair) bool { return h != nil && o != nil && h.key.Equal(o.key) }
+// HasSameKey reports whether p and o hold the same key.
+func (p *KeyPair) HasSameKey(o *KeyPair) bool { return p != nil && o != nil && p.key.Equal(o.key) }
 
 // KeyID returns a digest that identifies the key.
-func (h *KeyPair) KeyID() string {
-	b, err := x509.MarshalPKIXPublicKey(&h.key.PublicKey)
+func (p *KeyPair) KeyID() string {
+	b, err := x509.MarshalPKIXPublicKey(&p.key.PublicKey)
 	if err != nil {
 		panic(err) // cannot fail for a key of a supported curve
 	}
@@ -138,13 +138,13 @@ func decode(b []byte) (*KeyPair, error) {
 	return h, nil
 }
 
-// withCertificate returns a copy of h that includes the certificate from the plane's answer. It refuses a certificate for
+// withCertificate returns a copy of p that includes the certificate from the plane's answer. It refuses a certificate for
 // another key or machine, so that the key and the certificate in a file always match. The certificate must be
 // valid at a.IssuedAt. The expiry time comes from the certificate, not from a.ExpiresAt.
 //
 // The issuer of the certificate is not checked here, because the plane's listener checks it at
 // every connection (R27).
-func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyPair, error) {
+func (p *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyPair, error) {
 	if len(a.ChainPEM) > maxChainText {
 		return nil, errors.New("the plane returned a certificate chain that is too long")
 	}
@@ -169,7 +169,7 @@ func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyP
 	if err != nil {
 		return nil, errors.New("the plane returned a malformed certificate")
 	}
-	if a.MachineID != h.MachineID || !h.key.PublicKey.Equal(leaf.PublicKey) {
+	if a.MachineID != p.MachineID || !p.key.PublicKey.Equal(leaf.PublicKey) {
 		return nil, errors.New("the plane returned a certificate for another key or machine")
 	}
 
@@ -180,8 +180,8 @@ func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyP
 		return nil, errors.New("the plane returned a certificate that has expired or is not valid yet")
 	}
 
-	c.PrivateKey, c.Leaf = h.key, leaf
-	n := *h
+	c.PrivateKey, c.Leaf = p.key, leaf
+	n := *p
 	n.chainPEM, n.MTLSListenerURL, n.IssuingPlaneURL, n.IssuedAt, n.Expires, n.TLSCert = a.ChainPEM, a.MTLSURL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
 	if last := n.IssuedAt.Add(maxLifetime); last.Before(n.Expires) {
 		n.Expires = last
@@ -204,8 +204,8 @@ const (
 )
 
 // CertificateRequest returns a PEM-encoded PKCS #10 certificate request for the key. The request has an empty subject.
-func (h *KeyPair) CertificateRequest() (string, error) {
-	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, h.key)
+func (p *KeyPair) CertificateRequest() (string, error) {
+	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, p.key)
 	if err != nil {
 		return "", err
 	}
@@ -213,7 +213,7 @@ func (h *KeyPair) CertificateRequest() (string, error) {
 }
 
 // Sign returns the key's ASN.1 signature of a hash.
-func (h *KeyPair) Sign(sum []byte) ([]byte, error) { return ecdsa.SignASN1(rand.Reader, h.key, sum) }
+func (p *KeyPair) Sign(sum []byte) ([]byte, error) { return ecdsa.SignASN1(rand.Reader, p.key, sum) }
 
 func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 

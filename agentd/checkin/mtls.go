@@ -107,14 +107,14 @@ func (l *Loop) authChoiceOf(a checkInAuth) authChoice {
 
 // keyPairToPresent returns the key and certificate for the next check-in, or nil if the check-in presents the bearer
 // token.
-func (r *MutualTLS) keyPairToPresent() *certificate.KeyPair {
-	switch next := r.Certs.StagedKey(); {
-	case r.nextAuthChoice == newest:
-		return r.Certs.KeyToPresent()
-	case r.nextAuthChoice == nextKey && next != nil && next.TLSCert != nil:
+func (t *MutualTLS) keyPairToPresent() *certificate.KeyPair {
+	switch next := t.Certs.StagedKey(); {
+	case t.nextAuthChoice == newest:
+		return t.Certs.KeyToPresent()
+	case t.nextAuthChoice == nextKey && next != nil && next.TLSCert != nil:
 		return next
-	case r.nextAuthChoice <= currentKey:
-		return r.Certs.CurrentKey()
+	case t.nextAuthChoice <= currentKey:
+		return t.Certs.CurrentKey()
 	default:
 		return nil
 	}
@@ -203,10 +203,10 @@ func (l *Loop) clientFor(a checkInAuth) (PlaneClient, error) {
 	return r.client, nil
 }
 
-func (r *MutualTLS) close() {
-	if r != nil && r.client != nil {
-		r.client.Close()
-		r.client = nil
+func (t *MutualTLS) close() {
+	if t != nil && t.client != nil {
+		t.client.Close()
+		t.client = nil
 	}
 }
 

@@ -98,7 +98,7 @@ func notRunningError(socket string) error {
 }
 
 // call sends one request and decodes the answer into out, unless out is nil.
-func (l *agentClient) call(ctx context.Context, method, path string, in, out any) error {
+func (c *agentClient) call(ctx context.Context, method, path string, in, out any) error {
 	var body io.Reader = http.NoBody
 	if in != nil {
 		b, err := json.Marshal(in)
@@ -112,14 +112,14 @@ func (l *agentClient) call(ctx context.Context, method, path string, in, out any
 	if err != nil {
 		return err
 	}
-	if !l.token.Empty() {
-		req.Header.Set("Authorization", "Bearer "+l.token.Reveal())
+	if !c.token.Empty() {
+		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
 	}
 
-	resp, err := l.http.Do(req)
+	resp, err := c.http.Do(req)
 	if err != nil {
 		if isNotListening(err) {
-			return notRunningError(l.socket)
+			return notRunningError(c.socket)
 		}
 		return fault.New(fault.Unreachable, "agent_unreachable", "cannot reach agentd: %w", err)
 	}

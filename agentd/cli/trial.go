@@ -99,7 +99,7 @@ type updateMonitor struct {
 	agentPID        int
 }
 
-func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
+func (m *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 	trial, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
@@ -108,16 +108,16 @@ func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 
 	for {
 		var st wire.AgentStatus
-		switch err := o.mintClient.call(trial, "GET", wire.PathStatus, nil, &st); {
-		case err != nil && o.agentExited():
-			o.log.Warn("the new version exited during its trial", "left", o.trialArtifactID[:12])
+		switch err := m.mintClient.call(trial, "GET", wire.PathStatus, nil, &st); {
+		case err != nil && m.agentExited():
+			m.log.Warn("the new version exited during its trial", "left", m.trialArtifactID[:12])
 			return nil // the next start runs the version that `current` names
 		case err != nil: // the agent does not answer yet
-		case st.ArtifactHash == o.trialArtifactID && st.LastCheckIn != nil && st.LastCheckIn.OK:
-			o.log.Info("the new version has checked in", "artifact", o.trialArtifactID[:12])
-			return commitVersion(o.dirs.Data, o.trialArtifactID)
-		case st.ArtifactHash != o.trialArtifactID:
-			o.log.Warn("the new version exited, and another version is running", "left", o.trialArtifactID[:12], "runs", st.Version)
+		case st.ArtifactHash == m.trialArtifactID && st.LastCheckIn != nil && st.LastCheckIn.OK:
+			m.log.Info("the new version has checked in", "artifact", m.trialArtifactID[:12])
+			return commitVersion(m.dirs.Data, m.trialArtifactID)
+		case st.ArtifactHash != m.trialArtifactID:
+			m.log.Warn("the new version exited, and another version is running", "left", m.trialArtifactID[:12], "runs", st.Version)
 			return nil
 		}
 
@@ -125,8 +125,8 @@ func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-trial.Done():
-			o.log.Warn("the new version has not checked in; returning to the old one", "left", o.trialArtifactID[:12])
-			return o.rollBack(ctx)
+			m.log.Warn("the new version has not checked in; returning to the old one", "left", m.trialArtifactID[:12])
+			return m.rollBack(ctx)
 		case <-tick.C:
 		}
 	}
@@ -134,14 +134,14 @@ func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 
 // rollBack asks the agent to restart as the old version, which the `current` symlink still points to. If the
 // agent does not restart, rollBack kills it.
-func (o *updateMonitor) rollBack(ctx context.Context) error {
+func (m *updateMonitor) rollBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, trialExitTimeout)
 	defer cancel()
 
-	o.mintClient.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
+	m.mintClient.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
 	for ctx.Err() == nil {
 		var st wire.AgentStatus
-		if o.mintClient.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.ArtifactHash != o.trialArtifactID {
+		if m.mintClient.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.ArtifactHash != m.trialArtifactID {
 			return nil
 		}
 		select {
@@ -150,16 +150,16 @@ func (o *updateMonitor) rollBack(ctx context.Context) error {
 		}
 	}
 
-	if o.agentPID <= 1 || o.agentExited() {
+	if m.agentPID <= 1 || m.agentExited() {
 		return nil // the service manager starts the old version next
 	}
 
-	return syscall.Kill(o.agentPID, syscall.SIGKILL)
+	return syscall.Kill(m.agentPID, syscall.SIGKILL)
 }
 
 // agentExited reports whether this process has a new parent. The agent's process ID may then have been reused.
-func (o *updateMonitor) agentExited() bool {
-	return o.agentPID > 1 && os.Getppid() != o.agentPID
+func (m *updateMonitor) agentExited() bool {
+	return m.agentPID > 1 && os.Getppid() != m.agentPID
 }
 
 // commitVersion points `current` at a version that has passed its trial. If agentpath.SkippedVersionFile excludes this version from

@@ -353,8 +353,8 @@ func (s *Store) setAcceptanceLocked(r Acceptance) {
 // credential.lasting.
 const lastingAge = 24 * time.Hour
 
-func (r *Acceptance) isAcceptedForDay() bool {
-	return r != nil && r.ConfirmedAt.Sub(r.AcceptedSince) >= lastingAge
+func (a *Acceptance) isAcceptedForDay() bool {
+	return a != nil && a.ConfirmedAt.Sub(a.AcceptedSince) >= lastingAge
 }
 
 // IsAcceptedForDay reports whether the plane has been accepting the machine's current generation and key for at least a day.
@@ -483,17 +483,17 @@ func (s *Store) Status() Status {
 	return st
 }
 
-// needsSaving reports whether r is worth a write, if the disk has the record "saved".
-func (r *Acceptance) needsSaving(saved Acceptance) bool {
-	if !r.isForSameCredential(saved) {
+// needsSaving reports whether a is worth a write, if the disk has the record "saved".
+func (a *Acceptance) needsSaving(saved Acceptance) bool {
+	if !a.isForSameCredential(saved) {
 		return true
 	}
-	changed := saved.NoLab != r.NoLab || saved.isAcceptedForDay() != r.isAcceptedForDay()
-	return changed || r.ConfirmedAt.Sub(saved.ConfirmedAt) >= acceptanceSaveInterval
+	changed := saved.NoLab != a.NoLab || saved.isAcceptedForDay() != a.isAcceptedForDay()
+	return changed || a.ConfirmedAt.Sub(saved.ConfirmedAt) >= acceptanceSaveInterval
 }
 
-func (r *Acceptance) isForSameCredential(other Acceptance) bool {
-	return other.MachineID == r.MachineID && other.CredentialGeneration == r.CredentialGeneration && other.CertKeyID == r.CertKeyID
+func (a *Acceptance) isForSameCredential(other Acceptance) bool {
+	return other.MachineID == a.MachineID && other.CredentialGeneration == a.CredentialGeneration && other.CertKeyID == a.CertKeyID
 }
 
 // saveAcceptanceIfDue writes the machine record that the plane confirmed, if the one on disk is different or

@@ -53,42 +53,42 @@ type storedApproval struct {
 	OwnSecret string                `json:"secret"`
 }
 
-func (c ImageEnrollment) approvalFile() string { return filepath.Join(c.FirstBootDir, "approval") }
-func (c ImageEnrollment) requestSecretFile() string {
-	return filepath.Join(c.FirstBootDir, "credential")
+func (e ImageEnrollment) approvalFile() string { return filepath.Join(e.FirstBootDir, "approval") }
+func (e ImageEnrollment) requestSecretFile() string {
+	return filepath.Join(e.FirstBootDir, "credential")
 }
 
 // EnsureRequestSecret returns the secret with which the copy asks, and creates it at the first call. It outlasts a boot, so that a
 // machine still joins if it was off when somebody approved it.
-func (c ImageEnrollment) EnsureRequestSecret() (secret.Text, error) {
-	err := durable.WriteNewFile(c.requestSecretFile(), []byte(secret.New("fm_").Reveal()), 0o600)
+func (e ImageEnrollment) EnsureRequestSecret() (secret.Text, error) {
+	err := durable.WriteNewFile(e.requestSecretFile(), []byte(secret.New("fm_").Reveal()), 0o600)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return secret.Text{}, err
 	}
-	b, err := durable.ReadPrivate(c.requestSecretFile(), 256)
+	b, err := durable.ReadPrivate(e.requestSecretFile(), 256)
 	return secret.FromString(string(b)), err
 }
 
 // Join waits for the approval, and makes it this device's own. "asking" is the result of EnsureRequestSecret. Join returns at the
 // first failure, because the caller tries again. After ErrKeysTaken, the next try has new keys.
-func (c ImageEnrollment) Join(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (ApprovedMachine, error) {
+func (e ImageEnrollment) Join(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (ApprovedMachine, error) {
 	var got ApprovedMachine
-	a, err := c.loadOrAwaitApproval(ctx, asking, r)
+	a, err := e.loadOrAwaitApproval(ctx, asking, r)
 	if err == nil {
-		got, err = c.rotateToOwnSecret(ctx, asking, a)
+		got, err = e.rotateToOwnSecret(ctx, asking, a)
 	}
 	if errors.Is(err, ErrKeysTaken) {
-		err = errors.Join(err, c.removeIdentityFiles())
+		err = errors.Join(err, e.removeIdentityFiles())
 	}
 	return got, err
 }
 
 // loadOrAwaitApproval returns the stored approval, or waits for one and stores it.
-func (c ImageEnrollment) loadOrAwaitApproval(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (a storedApproval, err error) {
-	if err := durable.ReadJSON(c.approvalFile(), &a); err != nil || a.OwnSecret != "" {
+func (e ImageEnrollment) loadOrAwaitApproval(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (a storedApproval, err error) {
+	if err := durable.ReadJSON(e.approvalFile(), &a); err != nil || a.OwnSecret != "" {
 		return a, err
 	}
-	if a.Answer, err = c.awaitApproval(ctx, asking, r); err != nil {
+	if a.Answer, err = e.awaitApproval(ctx, asking, r); err != nil {
 		return a, err
 	}
 
@@ -98,18 +98,18 @@ func (c ImageEnrollment) loadOrAwaitApproval(ctx context.Context, asking secret.
 		return a, err
 	}
 
-	return a, durable.WriteFile(c.approvalFile(), text, 0o600)
+	return a, durable.WriteFile(e.approvalFile(), text, 0o600)
 }
 
 // awaitApproval repeats a request until a person has approved it.
-func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (got wire.EnrollPollAnswer, err error) {
-	sealed, err := c.ImageKey.SignAndSealRequest(r)
+func (e ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (got wire.EnrollPollAnswer, err error) {
+	sealed, err := e.ImageKey.SignAndSealRequest(r)
 	if err != nil {
 		return got, err
 	}
 
 	for end := time.Now().Add(imageRequestTimeout); time.Now().Before(end); {
-		got, err = c.Plane.RequestImageEnrollment(ctx, asking,
+		got, err = e.Plane.RequestImageEnrollment(ctx, asking,
 			wire.ImageRequest{InstallationDigest: r.InstallationDigest.Hex(), SealedIdentity: sealed, CanMakeNewKeys: true})
 		switch {
 		case err != nil:
@@ -131,21 +131,21 @@ func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, 
 }
 
 // rotateToOwnSecret stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
-func (c ImageEnrollment) rotateToOwnSecret(ctx context.Context, asking secret.Text, a storedApproval) (ApprovedMachine, error) {
+func (e ImageEnrollment) rotateToOwnSecret(ctx context.Context, asking secret.Text, a storedApproval) (ApprovedMachine, error) {
 	shared := credential.Credential{MachineID: a.Answer.MachineID, Generation: a.Answer.CredentialGeneration, Secret: asking}
 	own := credential.Credential{MachineID: shared.MachineID, Generation: shared.Generation + 1, Secret: secret.FromString(a.OwnSecret)}
 	request := wire.RotateRequest{NewGeneration: own.Generation, NewSecretDigest: own.Secret.Digest().Hex()}
-	err := c.Rotator.RegisterNextSecret(ctx, shared, request)
+	err := e.Rotator.RegisterNextSecret(ctx, shared, request)
 	rotated := refusalCode(err) == wire.CodeBehind // by another device, or by an earlier try of this one
 	if err == nil || rotated {
-		err = c.Rotator.RegisterNextSecret(ctx, own, request)
+		err = e.Rotator.RegisterNextSecret(ctx, own, request)
 	}
 
 	switch code := refusalCode(err); {
 	case code == wire.CodeRevoked, code == wire.CodeUnauthorized && rotated:
 		return ApprovedMachine{}, ErrKeysTaken
 	case code == wire.CodeUnauthorized: // another device has staged its secret meanwhile, or the plane was restored
-		return ApprovedMachine{}, errors.Join(err, durable.Remove(c.approvalFile()))
+		return ApprovedMachine{}, errors.Join(err, durable.Remove(e.approvalFile()))
 	case err != nil:
 		return ApprovedMachine{}, err
 	}
@@ -163,10 +163,10 @@ func refusalCode(err error) string {
 }
 
 // removeIdentityFiles removes the files last by which the plane knows the copy, so an interrupted call leads to ErrKeysTaken again.
-func (c ImageEnrollment) removeIdentityFiles() error {
-	data := func(name string) string { return filepath.Join(c.DataDir, name) }
+func (e ImageEnrollment) removeIdentityFiles() error {
+	data := func(name string) string { return filepath.Join(e.DataDir, name) }
 	for _, file := range []string{data(agentpath.JournalPublicKeyFile), data(agentpath.OrderJournalFile), data(agentpath.SigningKeyFile),
-		c.requestSecretFile(), data(agentpath.InstallationFile), c.approvalFile()} {
+		e.requestSecretFile(), data(agentpath.InstallationFile), e.approvalFile()} {
 		if err := durable.Remove(file); err != nil {
 			return err
 		}

@@ -50,8 +50,8 @@ type Collector struct {
 }
 
 // Last returns the facts, or nil before the first Collect. It never waits. The caller must not change the map.
-func (r *Collector) Last() map[string]string {
-	if facts := r.last.Load(); facts != nil {
+func (c *Collector) Last() map[string]string {
+	if facts := c.last.Load(); facts != nil {
 		return *facts
 	}
 	return nil
@@ -59,37 +59,37 @@ func (r *Collector) Last() map[string]string {
 
 // CollectWithTimeout collects and returns the facts. It returns nil if that takes longer than `limit`, or if an earlier call still
 // waits for the disk.
-func (r *Collector) CollectWithTimeout(limit time.Duration) map[string]string {
-	if r.refreshing.Swap(true) {
+func (c *Collector) CollectWithTimeout(limit time.Duration) map[string]string {
+	if c.refreshing.Swap(true) {
 		return nil
 	}
 
 	done := make(chan struct{})
-	go func() { // nobody can wait for a disk that hangs; r.refreshing keeps this goroutine the only one
-		r.Collect()
-		r.refreshing.Store(false)
+	go func() { // nobody can wait for a disk that hangs; c.refreshing keeps this goroutine the only one
+		c.Collect()
+		c.refreshing.Store(false)
 		close(done)
 	}()
 
 	select {
 	case <-done:
-		return r.Last()
+		return c.Last()
 	case <-time.After(limit):
 		return nil
 	}
 }
 
 // Collect collects the facts. It may block on disk I/O.
-func (r *Collector) Collect() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (c *Collector) Collect() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	facts, ignored := r.custom.read(r.CustomDir)
-	if !slices.Equal(ignored, r.lastIgnoredReasons) {
+	facts, ignored := c.custom.read(c.CustomDir)
+	if !slices.Equal(ignored, c.lastIgnoredReasons) {
 		for _, why := range ignored {
-			r.Log.Warn("ignoring facts", "why", why)
+			c.Log.Warn("ignoring facts", "why", why)
 		}
-		r.lastIgnoredReasons = ignored
+		c.lastIgnoredReasons = ignored
 	}
 
 	release := kernelRelease()
@@ -97,28 +97,28 @@ func (r *Collector) Collect() {
 	facts[wire.FactDistribution], facts[wire.FactDistributionVersion] = distribution()
 	facts[wire.FactRebootDue] = rebootDueFact(release)
 	facts[wire.FactHostname], _ = os.Hostname()
-	facts[wire.FactBootTime] = r.stableBootTime(bootTime())
+	facts[wire.FactBootTime] = c.stableBootTime(bootTime())
 	facts[wire.FactUTCOffset] = time.Now().In(clock.CurrentZone()).Format(wire.UTCOffsetLayout)
 	if facts[wire.FactReportSessions] == "yes" {
-		counts, notices := r.CountAttentionSessions()
+		counts, notices := c.CountAttentionSessions()
 		facts[wire.FactSessionsWaiting] = strconv.Itoa(counts.Waiting)
 		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.FinishedUnread)
 		facts[wire.FactSessionNotices] = strconv.FormatUint(notices, 10)
 	}
 
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
-	r.last.Store(&facts)
+	c.last.Store(&facts)
 }
 
 // stableBootTime returns the boot time to report, or "" if it is unknown.
-func (r *Collector) stableBootTime(computed time.Time) string {
+func (c *Collector) stableBootTime(computed time.Time) string {
 	if computed.IsZero() {
 		return ""
 	}
-	if computed.Sub(r.reportedBootTime).Abs() > bootJitter {
-		r.reportedBootTime = computed.Round(0) // without its monotonic reading, so that the comparison sees a step of the clock
+	if computed.Sub(c.reportedBootTime).Abs() > bootJitter {
+		c.reportedBootTime = computed.Round(0) // without its monotonic reading, so that the comparison sees a step of the clock
 	}
-	return r.reportedBootTime.UTC().Format(time.RFC3339)
+	return c.reportedBootTime.UTC().Format(time.RFC3339)
 }
 
 func kernelRelease() string {

@@ -14,23 +14,23 @@ var BootID = sync.OnceValue(systemBootID)
 
 // bootID joins the kernel's boot ID, the start time of the first process, and the mark of a soft reboot. The boot of a
 // container changes only the second, and a soft reboot only the third.
-func (m system) bootID() string {
-	id := m.readFile("proc/sys/kernel/random/boot_id")
+func (s system) bootID() string {
+	id := s.readFile("proc/sys/kernel/random/boot_id")
 	if id == "" {
 		return ""
 	}
-	if ticks := m.initStartTicks(); ticks != "" {
+	if ticks := s.initStartTicks(); ticks != "" {
 		id += "." + ticks
 	}
-	if soft := m.softRebootID(); soft > 0 {
+	if soft := s.softRebootID(); soft > 0 {
 		id += ".s" + strconv.FormatUint(soft, 36)
 	}
 	return id
 }
 
 // initStartTicks returns the start time of the first process, in hundredths of a second since the kernel's boot, or "".
-func (m system) initStartTicks() string {
-	stat := m.readFile("proc/1/stat") // see proc_pid_stat(5)
+func (s system) initStartTicks() string {
+	stat := s.readFile("proc/1/stat") // see proc_pid_stat(5)
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	const startTime = 22 - 3 // the fields after the name begin with the third
 	if len(fields) <= startTime {
@@ -40,29 +40,29 @@ func (m system) initStartTicks() string {
 }
 
 // justBooted reports whether the first process started less than five minutes ago.
-func (m system) justBooted() bool {
+func (s system) justBooted() bool {
 	const windowS = 300
-	seconds, _, _ := strings.Cut(m.readFile("proc/uptime"), " ")
+	seconds, _, _ := strings.Cut(s.readFile("proc/uptime"), " ")
 	uptime, err := strconv.ParseFloat(seconds, 64)
-	ticks, _ := strconv.ParseFloat(m.initStartTicks(), 64) // hidepid hides that process
+	ticks, _ := strconv.ParseFloat(s.initStartTicks(), 64) // hidepid hides that process
 	return err == nil && uptime-ticks/100 < windowS
 }
 
 // softRebootID returns a number that differs after each soft reboot, or 0 before the first one. reboot(8) makes a soft
 // reboot by itself if /run/nextroot has a system: see systemd-soft-reboot.service(8).
-func (m system) softRebootID() uint64 {
-	if !m.hasSystemd() || !m.fileExists("usr/lib/systemd/system/soft-reboot.target") {
+func (s system) softRebootID() uint64 {
+	if !s.hasSystemd() || !s.fileExists("usr/lib/systemd/system/soft-reboot.target") {
 		return 0
 	}
 
-	manager := m.outputWithRetry("systemctl", "show", "--property=SoftRebootsCount,FinishTimestampMonotonic")
+	manager := s.outputWithRetry("systemctl", "show", "--property=SoftRebootsCount,FinishTimestampMonotonic")
 	if count, known := parseProperty(manager, "SoftRebootsCount"); known {
 		return count
 	}
 
 	// systemd 254 and 255 do not count. They keep the end of the first boot, and start sysinit.target again after it.
 	finished, _ := parseProperty(manager, "FinishTimestampMonotonic")
-	target := m.outputWithRetry("systemctl", "show", "--property=ActiveEnterTimestampMonotonic", "sysinit.target")
+	target := s.outputWithRetry("systemctl", "show", "--property=ActiveEnterTimestampMonotonic", "sysinit.target")
 	if started, _ := parseProperty(target, "ActiveEnterTimestampMonotonic"); finished > 0 && started > finished {
 		return started
 	}
@@ -71,10 +71,10 @@ func (m system) softRebootID() uint64 {
 }
 
 // outputWithRetry is for an answer that BootID keeps. Without it, a busy machine would miss its soft reboot.
-func (m system) outputWithRetry(argv ...string) (answer string) {
+func (s system) outputWithRetry(argv ...string) (answer string) {
 	const attempts = 5
 	for range attempts {
-		if answer = m.commandOutput(argv...); answer != timedOutOutput {
+		if answer = s.commandOutput(argv...); answer != timedOutOutput {
 			break
 		}
 	}
@@ -95,11 +95,11 @@ func parseProperty(text, name string) (n uint64, found bool) {
 // IsBooting reports whether the service manager is still starting the services of this boot. Only systemd and OpenRC say so.
 func IsBooting() bool { return thisSystem().isBooting() }
 
-func (m system) isBooting() bool {
-	if !m.hasSystemd() {
-		level := m.readFile("run/openrc/softlevel")
-		return level == "sysinit" || level == "boot" || m.fileExists("run/openrc/rc.starting")
+func (s system) isBooting() bool {
+	if !s.hasSystemd() {
+		level := s.readFile("run/openrc/softlevel")
+		return level == "sysinit" || level == "boot" || s.fileExists("run/openrc/rc.starting")
 	}
-	state := m.commandOutput("systemctl", "is-system-running")
+	state := s.commandOutput("systemctl", "is-system-running")
 	return state == "initializing" || state == "starting" || state == timedOutOutput // a small board is slowest while it boots
 }

@@ -52,77 +52,77 @@ type system struct {
 
 func thisSystem() system { return system{fsRoot: "/", commandOutput: commandOutput} }
 
-func (m system) isShutdownPending(now time.Time) bool {
-	at, scheduled := parseScheduledShutdown(m.readFile("run/systemd/shutdown/scheduled"))
+func (s system) isShutdownPending(now time.Time) bool {
+	at, scheduled := parseScheduledShutdown(s.readFile("run/systemd/shutdown/scheduled"))
 	if scheduled && at.Sub(now).Abs() <= PendingWindow { // a time long past is left from a shutdown that failed
 		return true
 	}
-	return m.isShutdownUnderway(now)
+	return s.isShutdownUnderway(now)
 }
 
-func (m system) isShutdownUnderway(now time.Time) bool {
-	if !m.hasSystemd() {
-		return m.isUnderwayWithoutSystemd(now)
+func (s system) isShutdownUnderway(now time.Time) bool {
+	if !s.hasSystemd() {
+		return s.isUnderwayWithoutSystemd(now)
 	}
 
-	preparing := m.commandOutput("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
+	preparing := s.commandOutput("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.DBus.Properties", "Get", "ss", "org.freedesktop.login1.Manager", "PreparingForShutdown")
 	if preparing == "v b true" {
 		return true
 	}
 
-	state := m.commandOutput("systemctl", "is-system-running")
+	state := s.commandOutput("systemctl", "is-system-running")
 	if state == timedOutOutput { // systemd is busiest while it stops its units
-		state = m.commandOutput("systemctl", "is-system-running")
+		state = s.commandOutput("systemctl", "is-system-running")
 	}
 
 	return state == "stopping"
 }
 
-func (m system) isUnderwayWithoutSystemd(now time.Time) bool {
-	if level := m.readFile("run/openrc/softlevel"); level == "shutdown" || level == "reboot" {
+func (s system) isUnderwayWithoutSystemd(now time.Time) bool {
+	if level := s.readFile("run/openrc/softlevel"); level == "shutdown" || level == "reboot" {
 		return true
 	}
 	// shutdown(8) forbids logins for the last five minutes. An older file is an administrator's and means no shutdown.
 	for _, name := range []string{"run/nologin", "var/run/nologin", "etc/nologin"} {
-		if st, err := os.Stat(filepath.Join(m.fsRoot, name)); err == nil && st.ModTime().Sub(now).Abs() <= PendingWindow {
+		if st, err := os.Stat(filepath.Join(s.fsRoot, name)); err == nil && st.ModTime().Sub(now).Abs() <= PendingWindow {
 			return true
 		}
 	}
-	level := m.runLevel()
+	level := s.runLevel()
 	return level == "0" || level == "6"
 }
 
 // IsRebooting reports whether the machine is shutting down in order to boot again. It is false if the system does not say.
 func IsRebooting() bool { return thisSystem().isRebooting() }
 
-func (m system) isRebooting() bool {
-	if m.hasSystemd() {
-		jobs := m.commandOutput("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
+func (s system) isRebooting() bool {
+	if s.hasSystemd() {
+		jobs := s.commandOutput("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
 		return strings.Contains(jobs, ".target")
 	}
-	return m.isOpenRCRebooting() || m.runLevel() == "6"
+	return s.isOpenRCRebooting() || s.runLevel() == "6"
 }
 
 // isOpenRCRebooting reports whether OpenRC is stopping the services for a reboot. It records the level "shutdown" for a reboot
 // too, so only its command line tells the two apart.
-func (m system) isOpenRCRebooting() bool {
-	if level := m.readFile("run/openrc/softlevel"); level != "shutdown" {
+func (s system) isOpenRCRebooting() bool {
+	if level := s.readFile("run/openrc/softlevel"); level != "shutdown" {
 		return level == "reboot"
 	}
-	processes, _ := fs.Glob(os.DirFS(m.fsRoot), "proc/[0-9]*") // the pattern is valid
+	processes, _ := fs.Glob(os.DirFS(s.fsRoot), "proc/[0-9]*") // the pattern is valid
 	return slices.ContainsFunc(processes, func(dir string) bool {
-		argv := strings.Split(m.readFile(dir+"/cmdline"), "\x00")
+		argv := strings.Split(s.readFile(dir+"/cmdline"), "\x00")
 		return filepath.Base(argv[0]) == "openrc" && slices.Contains(argv[1:], "reboot")
 	})
 }
 
 // runLevel returns the current run level, or "" without sysvinit.
-func (m system) runLevel() string {
-	if !m.fileExists("run/initctl") {
+func (s system) runLevel() string {
+	if !s.fileExists("run/initctl") {
 		return ""
 	}
-	_, current, _ := strings.Cut(m.commandOutput(filepath.Join(m.fsRoot, "sbin/runlevel")), " ")
+	_, current, _ := strings.Cut(s.commandOutput(filepath.Join(s.fsRoot, "sbin/runlevel")), " ")
 	return current
 }
 
@@ -141,16 +141,16 @@ func parseScheduledShutdown(text string) (at time.Time, scheduled bool) {
 }
 
 // hasSystemd is sd_booted(3).
-func (m system) hasSystemd() bool { return m.fileExists("run/systemd/system") }
+func (s system) hasSystemd() bool { return s.fileExists("run/systemd/system") }
 
-func (m system) fileExists(name string) bool {
-	_, err := os.Stat(filepath.Join(m.fsRoot, name))
+func (s system) fileExists(name string) bool {
+	_, err := os.Stat(filepath.Join(s.fsRoot, name))
 	return err == nil
 }
 
 // readFile returns the beginning of a file, or "" if it cannot be read.
-func (m system) readFile(name string) string {
-	f, err := os.Open(filepath.Join(m.fsRoot, name))
+func (s system) readFile(name string) string {
+	f, err := os.Open(filepath.Join(s.fsRoot, name))
 	if err != nil {
 		return ""
 	}

@@ -19,10 +19,10 @@ func DescribeInhibitors() string { return thisSystem().describeInhibitors() }
 // Older versions of busctl cannot print JSON.
 const inhibitorLockPattern = `"([a-z:-]*)" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)" "([a-z-]*)" \d+ (\d{1,10})`
 
-func (m system) describeInhibitors() string {
-	list := m.commandOutput("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
+func (s system) describeInhibitors() string {
+	list := s.commandOutput("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.login1.Manager", "ListInhibitors")
-	holders := m.packageLockHolders()
+	holders := s.packageLockHolders()
 	for _, lock := range regexp.MustCompile(inhibitorLockPattern).FindAllStringSubmatch(list, -1) {
 		what, who, why, mode, pid := lock[1], lock[2], lock[3], lock[4], lock[5]
 		blocks := mode == "block" || mode == "block-weak"

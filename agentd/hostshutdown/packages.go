@@ -21,11 +21,11 @@ var packageLocks = []struct{ manager, file string }{
 
 // packageLockHolders names the processes that have locked a package database. It reads proc_locks(5), because only root can
 // open the files.
-func (m system) packageLockHolders() (holders []string) {
-	locks, _ := os.ReadFile(filepath.Join(m.fsRoot, "proc/locks")) // other systems have no such file
+func (s system) packageLockHolders() (holders []string) {
+	locks, _ := os.ReadFile(filepath.Join(s.fsRoot, "proc/locks")) // other systems have no such file
 	for _, lock := range packageLocks {
 		var st unix.Stat_t
-		if unix.Stat(filepath.Join(m.fsRoot, lock.file), &st) != nil {
+		if unix.Stat(filepath.Join(s.fsRoot, lock.file), &st) != nil {
 			continue
 		}
 

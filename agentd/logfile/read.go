@@ -48,7 +48,7 @@ type follower struct{ f *os.File }
 
 // copyNewOutput copies the rest of the open file to w. If the log has been rotated, it continues with the new
 // file at path.
-func (p *follower) copyNewOutput(path string, w io.Writer) error {
+func (f *follower) copyNewOutput(path string, w io.Writer) error {
 	next, err := os.Open(path)
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -57,18 +57,18 @@ func (p *follower) copyNewOutput(path string, w io.Writer) error {
 		return err
 	}
 
-	if p.f != nil {
-		_, err := io.Copy(w, io.LimitReader(p.f, 2*MaxSize))
-		was, _ := p.f.Stat()
+	if f.f != nil {
+		_, err := io.Copy(w, io.LimitReader(f.f, 2*MaxSize))
+		was, _ := f.f.Stat()
 		now, _ := next.Stat()
 		if err != nil || os.SameFile(was, now) {
 			next.Close()
 			return err
 		}
-		p.f.Close()
+		f.f.Close()
 	}
 
-	p.f = next
+	f.f = next
 	_, err = io.Copy(w, io.LimitReader(next, 2*MaxSize))
 	return err
 }

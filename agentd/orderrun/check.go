@@ -40,13 +40,13 @@ type VerifyScript struct {
 func (VerifyScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
 // Command returns the Args, Dir and Env of the check. The first argument is the path of the program.
-func (c *VerifyScript) Command() (*exec.Cmd, error) {
-	program, argv, err := shim.ScriptCommand(c.Script, string(c.ScriptPath), plainStrings(c.Argv), string(c.Dir))
+func (s *VerifyScript) Command() (*exec.Cmd, error) {
+	program, argv, err := shim.ScriptCommand(s.Script, string(s.ScriptPath), plainStrings(s.Argv), string(s.Dir))
 	if err != nil {
 		return nil, err
 	}
 	argv[0] = program
-	return &exec.Cmd{Args: argv, Dir: string(c.Dir), Env: plainStrings(c.Env)}, nil
+	return &exec.Cmd{Args: argv, Dir: string(s.Dir), Env: plainStrings(s.Env)}, nil
 }
 
 func plainStrings(exact []wire.Exact) (plain []string) {
@@ -57,9 +57,9 @@ func plainStrings(exact []wire.Exact) (plain []string) {
 }
 
 // stageHealthCheckFile gives the check a copy of the machine's entry, which outlasts the order's files.
-func (h *carrier) stageHealthCheckFile() error {
-	checks := h.plan.Checks
-	if checks == nil || checks.OwnVersion == nil || h.plan.EachFile == nil {
+func (c *carrier) stageHealthCheckFile() error {
+	checks := c.plan.Checks
+	if checks == nil || checks.OwnVersion == nil || c.plan.EachFile == nil {
 		return nil
 	}
 
@@ -68,7 +68,7 @@ func (h *carrier) stageHealthCheckFile() error {
 		return err
 	}
 
-	if err := h.plan.EachFile.unpack(dir+".new", dir); err != nil {
+	if err := c.plan.EachFile.unpack(dir+".new", dir); err != nil {
 		return err
 	}
 
@@ -77,39 +77,39 @@ func (h *carrier) stageHealthCheckFile() error {
 
 // currentVerifyStep returns the step that verifies now and the name of its script, or "" if reaching the plane suffices. The
 // script of a new version cannot judge the previous version.
-func (c *phaseRunner) currentVerifyStep() (step string, name wire.Exact) {
+func (p *phaseRunner) currentVerifyStep() (step string, name wire.Exact) {
 	switch {
-	case c.isUndoing() && c.healthChecks != nil && c.healthChecks.PreviousVersion != nil:
+	case p.isUndoing() && p.healthChecks != nil && p.healthChecks.PreviousVersion != nil:
 		return wire.PhaseUndoVerify, "the previous version's health check"
-	case c.isUndoing() && c.healthChecks != nil, c.phases.Verify == nil:
+	case p.isUndoing() && p.healthChecks != nil, p.phases.Verify == nil:
 		return "", ""
-	case c.isUndoing():
-		return wire.PhaseUndoVerify, c.phases.Verify.Name
+	case p.isUndoing():
+		return wire.PhaseUndoVerify, p.phases.Verify.Name
 	}
-	return wire.PhaseVerify, c.phases.Verify.Name
+	return wire.PhaseVerify, p.phases.Verify.Name
 }
 
 // tryStandaloneCheck runs the check of a verified version in its permanent form. It returns a warning if only that form
 // fails, and an error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
-func (c *phaseRunner) tryStandaloneCheck(ctx context.Context) (warning string, err error) {
-	passes := func() bool { return c.machine.runStepQuietly(ctx, stepCheck, tryTimeout).ExitCode == 0 }
-	hasOwnCheck := c.healthChecks != nil && c.healthChecks.OwnVersion != nil
-	if c.isUndoing() || !hasOwnCheck || passes() {
+func (p *phaseRunner) tryStandaloneCheck(ctx context.Context) (warning string, err error) {
+	passes := func() bool { return p.machine.runStepQuietly(ctx, stepCheck, tryTimeout).ExitCode == 0 }
+	hasOwnCheck := p.healthChecks != nil && p.healthChecks.OwnVersion != nil
+	if p.isUndoing() || !hasOwnCheck || passes() {
 		return "", nil
 	}
 
-	err = c.tryVerifyScript(ctx, tryTimeout, true)
+	err = p.tryVerifyScript(ctx, tryTimeout, true)
 	if err == nil && passes() {
 		return "", nil
 	}
 
-	if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil {
+	if disturbed := p.checkNoSleepOrStop(ctx); disturbed != nil {
 		return "", disturbed
 	}
 	if err != nil {
 		return "", fmt.Errorf("verification passed at first, then failed: %w", err)
 	}
 
-	c.machine.printf("warning: %s fails without the order's files, so the machine will not keep it as a health check", c.phases.Verify.Name)
+	p.machine.printf("warning: %s fails without the order's files, so the machine will not keep it as a health check", p.phases.Verify.Name)
 	return wire.WarningCheckNotKept, nil
 }

@@ -11,16 +11,16 @@ import (
 const firstCheckInTimeout = clock.MaxSyncWait + 10*time.Second
 
 // clockLagBehindPlane returns how far the machine's clock is behind the plane's, or 0 if it is not.
-func (h *carrier) clockLagBehindPlane(ctx context.Context) time.Duration {
-	return max(0, h.planeClockOffset(ctx))
+func (c *carrier) clockLagBehindPlane(ctx context.Context) time.Duration {
+	return max(0, c.planeClockOffset(ctx))
 }
 
 // planeClockOffset implements machine. It is 0 if agentd does not run, or does not reach the plane.
-func (h *carrier) planeClockOffset(ctx context.Context) time.Duration {
+func (c *carrier) planeClockOffset(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
 	for {
-		s, err := h.AgentStatus(ctx)
+		s, err := c.AgentStatus(ctx)
 		switch {
 		case err == nil && s.PlaneTime != nil:
 			return time.Until(s.PlaneTime.Time)
@@ -30,38 +30,38 @@ func (h *carrier) planeClockOffset(ctx context.Context) time.Duration {
 	}
 }
 
-// startDeadline returns the time on the machine's clock at which either clock reaches c.startBy (R37).
-func (c *phaseRunner) startDeadline(ctx context.Context) time.Time {
-	return c.startBy.Add(-max(0, c.machine.planeClockOffset(ctx)))
+// startDeadline returns the time on the machine's clock at which either clock reaches p.startBy (R37).
+func (p *phaseRunner) startDeadline(ctx context.Context) time.Time {
+	return p.startBy.Add(-max(0, p.machine.planeClockOffset(ctx)))
 }
 
 // windowGrace is how long after the end of its window an order that has started in time can still begin its command.
 // Without it, an order that arrives in the last second would occupy the machine for a day.
 const windowGrace = 5 * time.Minute
 
-func (h *carrier) zone() *time.Location { return clock.CurrentZone() }
+func (c *carrier) zone() *time.Location { return clock.CurrentZone() }
 
 // awaitWindow waits for the next window if the download, or a time without power, has outlasted the one in which the
 // order has started. Giving up would lose the download, so a slow connection would never get the files. The window
 // must be open by both clocks (R37).
-func (c *phaseRunner) awaitWindow(ctx context.Context) {
+func (p *phaseRunner) awaitWindow(ctx context.Context) {
 	openAt := func(t time.Time) bool {
-		t = t.In(c.machine.zone())
-		return c.window.IsOpen(t) || c.window.IsOpen(t.Add(-windowGrace))
+		t = t.In(p.machine.zone())
+		return p.window.IsOpen(t) || p.window.IsOpen(t.Add(-windowGrace))
 	}
 	open := func() bool {
 		if !openAt(time.Now()) {
 			return false
 		}
-		offset := c.machine.planeClockOffset(ctx) // this can wait
+		offset := p.machine.planeClockOffset(ctx) // this can wait
 		return openAt(time.Now().Add(offset))
 	}
-	if c.window.IsZero() || open() {
+	if p.window.IsZero() || open() {
 		return
 	}
 
-	c.machine.printf("the window %s has closed, so the command will wait for the next one", c.window)
-	for !open() && time.Now().Before(c.startBy) {
+	p.machine.printf("the window %s has closed, so the command will wait for the next one", p.window)
+	for !open() && time.Now().Before(p.startBy) {
 		if sleep(ctx, time.Minute/2) != nil {
 			return
 		}

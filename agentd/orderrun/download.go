@@ -34,19 +34,19 @@ const (
 )
 
 // downloadAndUnpackFiles puts the files and the machine's entry into their directory.
-func (h *carrier) downloadAndUnpackFiles(ctx context.Context) error {
-	if shim.HasMarker(h.Dir, arrivedFile) {
+func (c *carrier) downloadAndUnpackFiles(ctx context.Context) error {
+	if shim.HasMarker(c.Dir, arrivedFile) {
 		return nil
 	}
 
-	p := &h.plan
-	dir := filepath.Join(h.Dir, shim.FilesDir)
+	p := &c.plan
+	dir := filepath.Join(c.Dir, shim.FilesDir)
 	err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700))
 	if err == nil && p.Files != nil {
-		err = h.downloadFiles(ctx, dir)
+		err = c.downloadFiles(ctx, dir)
 	}
 	if err == nil && p.EachFile != nil {
-		err = p.EachFile.unpack(filepath.Join(h.Dir, entryDir), dir)
+		err = p.EachFile.unpack(filepath.Join(c.Dir, entryDir), dir)
 	}
 	if err == nil && p.GuardFiles {
 		err = checkLimitedKeyFiles(dir)
@@ -55,20 +55,20 @@ func (h *carrier) downloadAndUnpackFiles(ctx context.Context) error {
 		return err
 	}
 
-	if p.Phases == nil && !h.shutdownPending() { // the command starts at once, and no other carrier follows it
+	if p.Phases == nil && !c.shutdownPending() { // the command starts at once, and no other carrier follows it
 		return nil
 	}
 	if err := shim.SyncTree(dir); err != nil {
 		return err
 	}
 
-	return os.WriteFile(filepath.Join(h.Dir, arrivedFile), nil, 0o600)
+	return os.WriteFile(filepath.Join(c.Dir, arrivedFile), nil, 0o600)
 }
 
 // downloadFiles downloads the files and unpacks them into dir. It continues the download of an earlier carrier.
-func (h *carrier) downloadFiles(ctx context.Context, dir string) error {
-	p := &h.plan
-	objects := filepath.Join(h.Dir, objectsDir)
+func (c *carrier) downloadFiles(ctx context.Context, dir string) error {
+	p := &c.plan
+	objects := filepath.Join(c.Dir, objectsDir)
 	if err := os.MkdirAll(objects, 0o700); err != nil {
 		return err
 	}
@@ -82,14 +82,14 @@ func (h *carrier) downloadFiles(ctx context.Context, dir string) error {
 		route.OnNoConnection = func() { doorbell.MarkNoConnection(source.DataDir) }
 	}
 
-	route.ClockLag = func() time.Duration { return h.clockLagBehindPlane(ctx) }
+	route.ClockLag = func() time.Duration { return c.clockLagBehindPlane(ctx) }
 	client := depot.NewClient(p.DepotURL, p.DepotPin, route)
 	defer client.Close()
 
-	tell, stop := startProgressRecorder(h.Dir, p.Files.SizeBytes)
+	tell, stop := startProgressRecorder(c.Dir, p.Files.SizeBytes)
 	defer stop()
 
-	source := &archiveSource{carrier: h, files: p.Files, client: client, downloadDir: objects, onProgress: tell}
+	source := &archiveSource{carrier: c, files: p.Files, client: client, downloadDir: objects, onProgress: tell}
 	if p.KeysToRecheck != nil {
 		source.cache = release.ArchiveCacheIn(string(p.KeysToRecheck.DataDir))
 		if p.KeysToRecheck.Release != nil {
@@ -102,7 +102,7 @@ func (h *carrier) downloadFiles(ctx context.Context, dir string) error {
 	}
 
 	total := wire.OrderDownload{ReceivedBytes: source.downloadedBytes, SizeBytes: p.Files.SizeBytes}
-	shim.WriteDownloadStatus(h.Dir, shim.DownloadedFile, total) // a failure costs only a report
+	shim.WriteDownloadStatus(c.Dir, shim.DownloadedFile, total) // a failure costs only a report
 	return nil
 }
 

@@ -24,8 +24,8 @@ type perMachineFile struct {
 
 // unpack adds the entry to the directory of the files. It unpacks elsewhere first, so that the archive can neither add
 // other names nor write into a directory of the files.
-func (e *perMachineFile) unpack(scratch, files string) error {
-	name := string(e.Name)
+func (f *perMachineFile) unpack(scratch, files string) error {
+	name := string(f.Name)
 	if _, err := os.Lstat(filepath.Join(files, name)); err == nil {
 		return fmt.Errorf("--file and --each both provide %q", name)
 	}
@@ -35,7 +35,7 @@ func (e *perMachineFile) unpack(scratch, files string) error {
 	}
 	defer rmtree.Remove(scratch)
 
-	if _, err := filearchive.Unpack(bytes.NewReader(e.Archive), scratch, true); err != nil {
+	if _, err := filearchive.Unpack(bytes.NewReader(f.Archive), scratch, true); err != nil {
 		return fmt.Errorf("cannot unpack the per-machine file: %w", err)
 	}
 

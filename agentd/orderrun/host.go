@@ -38,11 +38,11 @@ type script struct {
 }
 
 // scriptsByStep returns the order's steps by their names.
-func (h *carrier) scriptsByStep() map[string]script {
-	all := map[string]script{wire.PhaseScript: {h.sessionConfig.Script, h.sessionConfig.Argv}}
+func (c *carrier) scriptsByStep() map[string]script {
+	all := map[string]script{wire.PhaseScript: {c.sessionConfig.Script, c.sessionConfig.Argv}}
 	var arguments []string
-	if len(h.sessionConfig.Script) > 0 {
-		arguments = h.sessionConfig.Argv[1:]
+	if len(c.sessionConfig.Script) > 0 {
+		arguments = c.sessionConfig.Argv[1:]
 	}
 
 	add := func(step string, s *wire.OrderScript) {
@@ -51,7 +51,7 @@ func (h *carrier) scriptsByStep() map[string]script {
 		}
 	}
 
-	if p := h.plan.Phases; p != nil {
+	if p := c.plan.Phases; p != nil {
 		add(wire.PhaseVerify, p.Verify)
 		add(wire.PhaseUndo, p.Undo)
 	}
@@ -59,16 +59,16 @@ func (h *carrier) scriptsByStep() map[string]script {
 	return all
 }
 
-func (h *carrier) scriptPath(step string) string {
-	return filepath.Join(h.Dir, shim.PhasesDir, step, shim.ScriptFileName(h.scriptsByStep()[step].argv[0]))
+func (c *carrier) scriptPath(step string) string {
+	return filepath.Join(c.Dir, shim.PhasesDir, step, shim.ScriptFileName(c.scriptsByStep()[step].argv[0]))
 }
 
 // cwd returns the working directory of the steps.
-func (h *carrier) cwd() string {
-	if h.plan.hasFiles() && h.plan.EnterFilesDir {
-		return filepath.Join(h.Dir, shim.FilesDir)
+func (c *carrier) cwd() string {
+	if c.plan.hasFiles() && c.plan.EnterFilesDir {
+		return filepath.Join(c.Dir, shim.FilesDir)
 	}
-	return h.sessionConfig.Cwd
+	return c.sessionConfig.Cwd
 }
 
 // startError is the error for a program that is missing or cannot be executed.
@@ -83,12 +83,12 @@ func (e *startError) exitCode() int {
 }
 
 // commandLine returns the command line of a step.
-func (h *carrier) commandLine(step string) ([]string, *startError) {
-	s := h.scriptsByStep()[step]
+func (c *carrier) commandLine(step string) ([]string, *startError) {
+	s := c.scriptsByStep()[step]
 	if len(s.content) == 0 {
 		return s.argv, nil
 	}
-	program, argv, err := shim.ScriptCommand(s.content, h.scriptPath(step), s.argv, h.sessionConfig.Cwd)
+	program, argv, err := shim.ScriptCommand(s.content, c.scriptPath(step), s.argv, c.sessionConfig.Cwd)
 	if err != nil {
 		return nil, &startError{err}
 	}
@@ -96,49 +96,49 @@ func (h *carrier) commandLine(step string) ([]string, *startError) {
 	return argv, nil
 }
 
-func (h *carrier) checkInterpreter(step string) error {
-	if _, failure := h.commandLine(step); failure != nil {
+func (c *carrier) checkInterpreter(step string) error {
+	if _, failure := c.commandLine(step); failure != nil {
 		return failure
 	}
 	return nil
 }
 
 // timeLimit returns the order's time limit, or 0.
-func (h *carrier) timeLimit() time.Duration {
-	return time.Duration(h.sessionConfig.TimeoutS * float64(time.Second))
+func (c *carrier) timeLimit() time.Duration {
+	return time.Duration(c.sessionConfig.TimeoutS * float64(time.Second))
 }
 
-func (h *carrier) stageFilesAndScripts(ctx context.Context) error {
-	for step, s := range h.scriptsByStep() {
+func (c *carrier) stageFilesAndScripts(ctx context.Context) error {
+	for step, s := range c.scriptsByStep() {
 		if len(s.content) == 0 {
 			continue
 		}
 		// The change may install the interpreter of its verification. The undo must work without the change.
 		if step != wire.PhaseVerify {
-			if err := runUnlessHung(ctx, h.timeLimit(), func() error { return h.checkInterpreter(step) }); err != nil {
+			if err := runUnlessHung(ctx, c.timeLimit(), func() error { return c.checkInterpreter(step) }); err != nil {
 				return fmt.Errorf("cannot start a script: %w", err)
 			}
 		}
-		path := h.scriptPath(step)
+		path := c.scriptPath(step)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, s.content, 0o700)); err != nil {
 			return fmt.Errorf("its script cannot be stored: %w", err)
 		}
 	}
 
-	if h.plan.hasFiles() {
-		h.savePhaseState(phaseState{Phase: wire.PhaseDownload}) // only for the report
-		if err := h.downloadAndUnpackFiles(ctx); err != nil {
+	if c.plan.hasFiles() {
+		c.savePhaseState(phaseState{Phase: wire.PhaseDownload}) // only for the report
+		if err := c.downloadAndUnpackFiles(ctx); err != nil {
 			return fmt.Errorf("its files were not received: %w", err)
 		}
 	}
 
-	if h.plan.Phases == nil {
+	if c.plan.Phases == nil {
 		return nil
 	}
-	if err := h.stageHealthCheckFile(); err != nil {
+	if err := c.stageHealthCheckFile(); err != nil {
 		return fmt.Errorf("its health check cannot be stored: %w", err)
 	}
-	if err := shim.SyncTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
+	if err := shim.SyncTree(filepath.Join(c.Dir, shim.ScriptDir)); err != nil {
 		return fmt.Errorf("its script cannot be stored: %w", err)
 	}
 
@@ -146,39 +146,39 @@ func (h *carrier) stageFilesAndScripts(ctx context.Context) error {
 }
 
 // savePhaseState also flushes the output so far, which says why the phase has changed.
-func (h *carrier) savePhaseState(s phaseState) error {
-	if h.plan.Phases != nil {
-		shim.SyncSessionFiles(h.Dir)
+func (c *carrier) savePhaseState(s phaseState) error {
+	if c.plan.Phases != nil {
+		shim.SyncSessionFiles(c.Dir)
 	}
 	text, _ := json.Marshal(s) // never fails: it has only numbers and strings
-	return durable.WriteFile(filepath.Join(h.Dir, shim.PhaseFile), text, 0o600)
+	return durable.WriteFile(filepath.Join(c.Dir, shim.PhaseFile), text, 0o600)
 }
 
 // loadPhaseState returns the saved state. If that is damaged, the script may have begun, and counts as cut off.
-func (h *carrier) loadPhaseState() phaseState {
+func (c *carrier) loadPhaseState() phaseState {
 	var s phaseState
-	text, err := durable.ReadPrivate(filepath.Join(h.Dir, shim.PhaseFile), 4<<10)
+	text, err := durable.ReadPrivate(filepath.Join(c.Dir, shim.PhaseFile), 4<<10)
 	switch {
-	case errors.Is(err, fs.ErrNotExist), h.plan.Phases == nil:
+	case errors.Is(err, fs.ErrNotExist), c.plan.Phases == nil:
 		return phaseState{Phase: wire.PhaseDownload}
 	case err != nil, json.Unmarshal(text, &s) != nil, wire.PhaseRank(s.Phase) == 0:
-		h.clearStepResult(wire.PhaseScript)
+		c.clearStepResult(wire.PhaseScript)
 		return phaseState{Phase: wire.PhaseScript, PhaseStarts: 1}
 	}
 	return s
 }
 
-func (h *carrier) shimStep(name string) shim.Step {
-	return shim.Step{SessionDir: h.Dir, Name: name, SessionCgroup: h.CgroupDir, Repeatable: name != wire.PhaseScript && name != wire.PhaseUndo}
+func (c *carrier) shimStep(name string) shim.Step {
+	return shim.Step{SessionDir: c.Dir, Name: name, SessionCgroup: c.CgroupDir, Repeatable: name != wire.PhaseScript && name != wire.PhaseUndo}
 }
 
-func (h *carrier) runStep(ctx context.Context, name string, limit time.Duration) shim.Result {
-	return h.runStepWithOutput(ctx, name, limit, os.Stdout, os.Stderr)
+func (c *carrier) runStep(ctx context.Context, name string, limit time.Duration) shim.Result {
+	return c.runStepWithOutput(ctx, name, limit, os.Stdout, os.Stderr)
 }
 
-func (h *carrier) runStepQuietly(ctx context.Context, name string, limit time.Duration) shim.Result {
+func (c *carrier) runStepQuietly(ctx context.Context, name string, limit time.Duration) shim.Result {
 	var stdout, stderr tailBuffer
-	r := h.runStepWithOutput(ctx, name, limit, &stdout, &stderr)
+	r := c.runStepWithOutput(ctx, name, limit, &stdout, &stderr)
 	if r.ExitCode != 0 {
 		os.Stdout.Write(stdout.kept)
 		os.Stderr.Write(stderr.kept)
@@ -187,41 +187,41 @@ func (h *carrier) runStepQuietly(ctx context.Context, name string, limit time.Du
 }
 
 // stepCommand returns the Args, Dir and Env of a step.
-func (h *carrier) stepCommand(step string) (*exec.Cmd, error) {
+func (c *carrier) stepCommand(step string) (*exec.Cmd, error) {
 	switch {
 	case step == stepCheck:
-		return h.plan.Checks.OwnVersion.Command()
-	case step == wire.PhaseUndoVerify && h.plan.Checks != nil:
-		return h.plan.Checks.PreviousVersion.Command()
+		return c.plan.Checks.OwnVersion.Command()
+	case step == wire.PhaseUndoVerify && c.plan.Checks != nil:
+		return c.plan.Checks.PreviousVersion.Command()
 	case step == wire.PhaseUndoVerify:
 		step = wire.PhaseVerify
 	}
 
-	argv, failure := h.commandLine(step)
+	argv, failure := c.commandLine(step)
 	if failure != nil {
 		return nil, failure.error
 	}
 
-	return &exec.Cmd{Args: argv, Dir: h.cwd(), Env: slices.Clone(h.env)}, nil
+	return &exec.Cmd{Args: argv, Dir: c.cwd(), Env: slices.Clone(c.env)}, nil
 }
 
-func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
+func (c *carrier) runStepWithOutput(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
 	var cmd *exec.Cmd
 	err := lookUpStep(ctx, name, limit, func() (err error) {
-		if cmd, err = h.stepCommand(name); err == nil {
+		if cmd, err = c.stepCommand(name); err == nil {
 			shim.AwaitFileSystems(cmd)
 		}
 		return err
 	})
 	if err != nil {
-		h.printf("%v", err)
+		c.printf("%v", err)
 		if errors.Is(err, shim.ErrFileSystemUnresponsive) {
-			return h.hungStartResult(ctx)
+			return c.hungStartResult(ctx)
 		}
 		return shim.Result{ExitCode: (&startError{err}).exitCode(), StartFailed: true}
 	}
 
-	h.ensureTempDirs(cmd.Env)
+	c.ensureTempDirs(cmd.Env)
 	if name == wire.PhaseUndoVerify {
 		cmd.Env = append(cmd.Env, undoneVariable)
 	}
@@ -233,47 +233,47 @@ func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time
 		cmd.Stdin = os.Stdin
 	}
 
-	step := h.shimStep(name)
+	step := c.shimStep(name)
 	step.Timeout = limit
-	step.FlushesOnSuccess = h.sessionConfig.FlushesOnSuccess && name == wire.PhaseScript
-	return step.Run(ctx, h.shimPath, cmd)
+	step.FlushesOnSuccess = c.sessionConfig.FlushesOnSuccess && name == wire.PhaseScript
+	return step.Run(ctx, c.shimPath, cmd)
 }
 
 // ensureTempDirs replaces the login's temporary directories in env if they are gone, as after a reboot. It leaves alone
 // a directory that the order has chosen.
-func (h *carrier) ensureTempDirs(env []string) {
+func (c *carrier) ensureTempDirs(env []string) {
 	for i, kv := range env {
-		if slices.Contains(h.plan.LoginTempDirs, wire.Exact(kv)) {
+		if slices.Contains(c.plan.LoginTempDirs, wire.Exact(kv)) {
 			env[i] = login.EnsureTempDir(kv)
 		}
 	}
 }
 
-func (h *carrier) reachDepot(ctx context.Context) error {
-	if h.plan.DepotURL == "" {
+func (c *carrier) reachDepot(ctx context.Context) error {
+	if c.plan.DepotURL == "" {
 		return nil
 	}
-	return h.ReachViaAgent(ctx, wire.ReachabilityRequest{DepotURL: h.plan.DepotURL, DepotPin: h.plan.DepotPin})
+	return c.ReachViaAgent(ctx, wire.ReachabilityRequest{DepotURL: c.plan.DepotURL, DepotPin: c.plan.DepotPin})
 }
 
-func (h *carrier) reboot(ctx context.Context, despiteInhibitors bool) error {
+func (c *carrier) reboot(ctx context.Context, despiteInhibitors bool) error {
 	return hostshutdown.Reboot(ctx, despiteInhibitors)
 }
 
-func (h *carrier) lastStepResult(step string) (shim.Result, bool) {
-	return h.shimStep(step).ReadLastResult()
+func (c *carrier) lastStepResult(step string) (shim.Result, bool) {
+	return c.shimStep(step).ReadLastResult()
 }
-func (h *carrier) clearStepResult(step string) { h.shimStep(step).RemoveResult() }
-func (h *carrier) reportAndReachPlane(ctx context.Context) error {
-	return h.ReachViaAgent(ctx, wire.ReachabilityRequest{})
+func (c *carrier) clearStepResult(step string) { c.shimStep(step).RemoveResult() }
+func (c *carrier) reportAndReachPlane(ctx context.Context) error {
+	return c.ReachViaAgent(ctx, wire.ReachabilityRequest{})
 }
-func (h *carrier) shutdownPending() bool       { return hostshutdown.IsPending(time.Now()) }
-func (h *carrier) shutdownUnderway() bool      { return hostshutdown.IsUnderway(time.Now()) }
-func (h *carrier) shutdownInhibitors() string  { return hostshutdown.DescribeInhibitors() }
-func (h *carrier) isBooting() bool             { return hostshutdown.IsBooting() }
-func (h *carrier) stopRequestCauses() []string { return shim.ReadStopCauses(h.Dir) }
-func (h *carrier) sleptSinceLastCall() bool    { return h.clock.PollForSleep() }
+func (c *carrier) shutdownPending() bool       { return hostshutdown.IsPending(time.Now()) }
+func (c *carrier) shutdownUnderway() bool      { return hostshutdown.IsUnderway(time.Now()) }
+func (c *carrier) shutdownInhibitors() string  { return hostshutdown.DescribeInhibitors() }
+func (c *carrier) isBooting() bool             { return hostshutdown.IsBooting() }
+func (c *carrier) stopRequestCauses() []string { return shim.ReadStopCauses(c.Dir) }
+func (c *carrier) sleptSinceLastCall() bool    { return c.clock.PollForSleep() }
 
-func (h *carrier) printf(format string, args ...any) {
-	io.WriteString(h.Stderr, "agentd: "+fmt.Sprintf(format, args...)+"\n")
+func (c *carrier) printf(format string, args ...any) {
+	io.WriteString(c.Stderr, "agentd: "+fmt.Sprintf(format, args...)+"\n")
 }

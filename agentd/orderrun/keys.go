@@ -21,8 +21,8 @@ type SignerRecheck struct {
 }
 
 // isSignerOrAuthorRejected implements machine. Signers that cannot be read end nothing.
-func (h *carrier) isSignerOrAuthorRejected(ctx context.Context) bool {
-	k := h.plan.KeysToRecheck
+func (c *carrier) isSignerOrAuthorRejected(ctx context.Context) bool {
+	k := c.plan.KeysToRecheck
 	if k == nil {
 		return false
 	}
@@ -33,7 +33,7 @@ func (h *carrier) isSignerOrAuthorRejected(ctx context.Context) bool {
 	if slices.ContainsFunc(all, func(key wire.Signer) bool {
 		return slices.Contains(k.Fingerprints, key.Fingerprint) && !key.ExpiresAt().IsZero()
 	}) {
-		now = now.Add(h.clockLagBehindPlane(ctx))
+		now = now.Add(c.clockLagBehindPlane(ctx))
 	}
 
 	return slices.ContainsFunc(k.Fingerprints, func(fingerprint string) bool {

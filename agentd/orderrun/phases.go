@@ -87,45 +87,45 @@ type phaseRunner struct {
 }
 
 // run returns the result of the order. It returns nil if the order has no phases, and its command is due.
-func (c *phaseRunner) run() *shim.Result {
-	for c.result == nil && (c.phases != nil || c.Phase == wire.PhaseDownload) {
-		c.runPhase()
+func (p *phaseRunner) run() *shim.Result {
+	for p.result == nil && (p.phases != nil || p.Phase == wire.PhaseDownload) {
+		p.runPhase()
 	}
-	return c.result
+	return p.result
 }
 
-func (c *phaseRunner) runPhase() {
-	ctx, release := c.phaseContext()
+func (p *phaseRunner) runPhase() {
+	ctx, release := p.phaseContext()
 	defer release()
 
-	switch c.Phase {
+	switch p.Phase {
 	case wire.PhaseDownload:
-		c.runDownloadPhase(ctx)
+		p.runDownloadPhase(ctx)
 	case wire.PhaseScript:
-		c.runScript(ctx)
+		p.runScript(ctx)
 	case wire.PhaseReboot, wire.PhaseUndoReboot:
-		c.runRebootPhase(ctx)
+		p.runRebootPhase(ctx)
 	case wire.PhaseUndo:
-		c.runUndo(ctx)
+		p.runUndo(ctx)
 	default:
-		c.runVerifyPhase(ctx)
+		p.runVerifyPhase(ctx)
 	}
 }
 
-func (c *phaseRunner) isUndoing() bool {
-	return wire.PhaseRank(c.Phase) >= wire.PhaseRank(wire.PhaseUndo)
+func (p *phaseRunner) isUndoing() bool {
+	return wire.PhaseRank(p.Phase) >= wire.PhaseRank(wire.PhaseUndo)
 }
 
 var errStopped = errors.New("a user stopped the order")
 
 // phaseContext returns the context of the current phase. The first request to stop ends the phases before the undo, and
 // the second one ends the others.
-func (c *phaseRunner) phaseContext() (_ context.Context, release func()) {
+func (p *phaseRunner) phaseContext() (_ context.Context, release func()) {
 	tolerated := 0
-	if c.isUndoing() {
+	if p.isUndoing() {
 		tolerated = 1
 	}
-	return stopRequestContext(c.machine, tolerated)
+	return stopRequestContext(p.machine, tolerated)
 }
 
 // stopRequestContext returns a context that ends when there are more requests to stop than `tolerated`.
@@ -162,78 +162,78 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // enterPhase begins another phase.
-func (c *phaseRunner) enterPhase(phase string) {
-	c.Phase = phase
-	c.PhaseStarts = 0
-	c.saveBestEffort()
+func (p *phaseRunner) enterPhase(phase string) {
+	p.Phase = phase
+	p.PhaseStarts = 0
+	p.saveBestEffort()
 }
 
 // saveBestEffort saves a state whose loss is safe.
-func (c *phaseRunner) saveBestEffort() {
-	if err := c.machine.savePhaseState(c.phaseState); err != nil {
-		c.machine.printf("cannot record the phase %s: %v", c.Phase, err)
+func (p *phaseRunner) saveBestEffort() {
+	if err := p.machine.savePhaseState(p.phaseState); err != nil {
+		p.machine.printf("cannot record the phase %s: %v", p.Phase, err)
 	}
 }
 
 // runDownloadPhase brings the files, and then waits until the command can begin.
-func (c *phaseRunner) runDownloadPhase(ctx context.Context) {
+func (p *phaseRunner) runDownloadPhase(ctx context.Context) {
 	inTime := ctx
-	if !c.startBy.IsZero() { // a download that cannot be used any more only costs data
+	if !p.startBy.IsZero() { // a download that cannot be used any more only costs data
 		var cancel func()
-		inTime, cancel = context.WithDeadline(ctx, c.startDeadline(ctx))
+		inTime, cancel = context.WithDeadline(ctx, p.startDeadline(ctx))
 		defer cancel()
 	}
 
-	if err := c.machine.stageFilesAndScripts(inTime); err != nil && inTime.Err() != nil {
-		c.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order expired during the download"))
+	if err := p.machine.stageFilesAndScripts(inTime); err != nil && inTime.Err() != nil {
+		p.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order expired during the download"))
 	} else if err != nil {
-		c.endWithoutRunning(ctx, "", err)
-	} else if c.phases != nil {
-		c.awaitWindow(ctx) // the plane can tell this wait from a command that runs
-		c.enterPhase(wire.PhaseScript)
-	} else if c.awaitStartOrAbort(ctx) {
-		c.Phase = wire.PhaseScript
+		p.endWithoutRunning(ctx, "", err)
+	} else if p.phases != nil {
+		p.awaitWindow(ctx) // the plane can tell this wait from a command that runs
+		p.enterPhase(wire.PhaseScript)
+	} else if p.awaitStartOrAbort(ctx) {
+		p.Phase = wire.PhaseScript
 	}
 }
 
 // awaitStartOrAbort waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
-func (c *phaseRunner) awaitStartOrAbort(ctx context.Context) bool {
-	c.awaitWindow(ctx)
-	c.waitOutShutdown(ctx, c.machine.shutdownPending)
-	expired := !c.startBy.IsZero() && time.Until(c.startDeadline(ctx)) <= 0
+func (p *phaseRunner) awaitStartOrAbort(ctx context.Context) bool {
+	p.awaitWindow(ctx)
+	p.waitOutShutdown(ctx, p.machine.shutdownPending)
+	expired := !p.startBy.IsZero() && time.Until(p.startDeadline(ctx)) <= 0
 	switch {
 	case ctx.Err() != nil:
-		c.endWithoutRunning(ctx, "", errStopped)
+		p.endWithoutRunning(ctx, "", errStopped)
 	case expired:
-		c.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
-	case c.machine.isSignerOrAuthorRejected(ctx):
-		c.endWithoutRunning(ctx, wire.OrderAuthorEnded, errors.New("the order's author or signer no longer has a valid key"))
+		p.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
+	case p.machine.isSignerOrAuthorRejected(ctx):
+		p.endWithoutRunning(ctx, wire.OrderAuthorEnded, errors.New("the order's author or signer no longer has a valid key"))
 	}
 
-	return c.result == nil
+	return p.result == nil
 }
 
 // endWithoutRunning ends an order that has changed nothing.
-func (c *phaseRunner) endWithoutRunning(ctx context.Context, code string, why error) {
-	c.result = &shim.Result{ExitCode: ExitNotRun, CauseCode: code, FailedPhase: c.Phase}
+func (p *phaseRunner) endWithoutRunning(ctx context.Context, code string, why error) {
+	p.result = &shim.Result{ExitCode: ExitNotRun, CauseCode: code, FailedPhase: p.Phase}
 	if failure, ok := errors.AsType[*startError](why); ok {
-		c.result.ExitCode = failure.exitCode()
-		c.result.FailedPhase = wire.PhaseScript
+		p.result.ExitCode = failure.exitCode()
+		p.result.FailedPhase = wire.PhaseScript
 	}
 	if errors.Is(why, shim.ErrFileSystemUnresponsive) {
-		c.result.CauseCode = wire.OrderTimedOut
+		p.result.CauseCode = wire.OrderTimedOut
 	}
 	if ctx.Err() != nil {
 		why = errStopped
-		c.result.ExitCode = wire.ExitCutOff
-		c.result.CauseCode = c.machine.stopRequestCauses()[0]
+		p.result.ExitCode = wire.ExitCutOff
+		p.result.CauseCode = p.machine.stopRequestCauses()[0]
 	}
-	c.machine.printf("the command was not run because %v", why)
+	p.machine.printf("the command was not run because %v", why)
 }
 
 // waitOutShutdown waits while a shutdown is going on, so it usually does not return. It reports whether there was a shutdown
 // that has been called off.
-func (c *phaseRunner) waitOutShutdown(ctx context.Context, going func() bool) (calledOff bool) {
+func (p *phaseRunner) waitOutShutdown(ctx context.Context, going func() bool) (calledOff bool) {
 	deadline := time.Now().Add(shutdownTimeout)
 	for going() {
 		if sleep(ctx, shutdownPollInterval) != nil || time.Now().After(deadline) {
@@ -245,72 +245,72 @@ func (c *phaseRunner) waitOutShutdown(ctx context.Context, going func() bool) (c
 }
 
 // reportPhase gives the plane a chance to learn the phase.
-func (c *phaseRunner) reportPhase(ctx context.Context) {
+func (p *phaseRunner) reportPhase(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	c.machine.reportAndReachPlane(ctx)
+	p.machine.reportAndReachPlane(ctx)
 }
 
 // saveStepAttempt records that the phase starts its step or requests its reboot once more.
-func (c *phaseRunner) saveStepAttempt() error {
-	c.PhaseStarts++
-	c.LastBootID = c.currentBootID
-	return c.machine.savePhaseState(c.phaseState)
+func (p *phaseRunner) saveStepAttempt() error {
+	p.PhaseStarts++
+	p.LastBootID = p.currentBootID
+	return p.machine.savePhaseState(p.phaseState)
 }
 
-func (c *phaseRunner) runScript(ctx context.Context) {
-	r, known := c.machine.lastStepResult(wire.PhaseScript)
+func (p *phaseRunner) runScript(ctx context.Context) {
+	r, known := p.machine.lastStepResult(wire.PhaseScript)
 	switch {
-	case c.PhaseStarts == 0:
-		c.reportPhase(ctx)
-		if !c.awaitStartOrAbort(ctx) {
+	case p.PhaseStarts == 0:
+		p.reportPhase(ctx)
+		if !p.awaitStartOrAbort(ctx) {
 			return
 		}
-		if err := c.saveStepAttempt(); err != nil {
-			c.endWithoutRunning(ctx, "", fmt.Errorf("its start could not be recorded: %w", err))
+		if err := p.saveStepAttempt(); err != nil {
+			p.endWithoutRunning(ctx, "", fmt.Errorf("its start could not be recorded: %w", err))
 			return
 		}
-		r = c.machine.runStep(ctx, wire.PhaseScript, c.scriptTimeout)
+		r = p.machine.runStep(ctx, wire.PhaseScript, p.scriptTimeout)
 	case !known:
 		r = shim.Result{ExitCode: wire.ExitCutOff, CauseCode: wire.OrderInterrupted}
 	}
 
 	switch {
 	case r.StartFailed:
-		c.result = &shim.Result{ExitCode: r.ExitCode, CauseCode: r.CauseCode, FailedPhase: c.Phase}
+		p.result = &shim.Result{ExitCode: r.ExitCode, CauseCode: r.CauseCode, FailedPhase: p.Phase}
 	case r.ExitCode != 0:
-		c.undoOrFail(ctx, r.ExitCode, stepError("the script", r))
+		p.undoOrFail(ctx, r.ExitCode, stepError("the script", r))
 	default:
-		c.enterRebootOrVerify(wire.PhaseReboot)
+		p.enterRebootOrVerify(wire.PhaseReboot)
 	}
 }
 
-func (c *phaseRunner) runUndo(ctx context.Context) {
-	r, known := c.machine.lastStepResult(wire.PhaseUndo)
-	if c.PhaseStarts == 0 || !known {
-		c.waitOutShutdown(ctx, c.machine.shutdownUnderway)
+func (p *phaseRunner) runUndo(ctx context.Context) {
+	r, known := p.machine.lastStepResult(wire.PhaseUndo)
+	if p.PhaseStarts == 0 || !known {
+		p.waitOutShutdown(ctx, p.machine.shutdownUnderway)
 		switch {
 		case ctx.Err() != nil:
-			c.undoOrFail(ctx, c.FailureExit, errStopped)
+			p.undoOrFail(ctx, p.FailureExit, errStopped)
 			return
-		case c.PhaseStarts == maxStarts:
-			c.undoOrFail(ctx, c.FailureExit, fmt.Errorf("the undo was interrupted %d times", maxStarts))
+		case p.PhaseStarts == maxStarts:
+			p.undoOrFail(ctx, p.FailureExit, fmt.Errorf("the undo was interrupted %d times", maxStarts))
 			return
 		}
 
-		c.machine.printf("undoing the change")
-		c.machine.clearStepResult(wire.PhaseUndo)
-		c.saveStepAttempt() // an undo that is not counted is better than none
-		r = c.machine.runStep(ctx, wire.PhaseUndo, c.scriptTimeout)
+		p.machine.printf("undoing the change")
+		p.machine.clearStepResult(wire.PhaseUndo)
+		p.saveStepAttempt() // an undo that is not counted is better than none
+		r = p.machine.runStep(ctx, wire.PhaseUndo, p.scriptTimeout)
 	}
 
 	switch {
-	case wasInterrupted(r), r.ExitCode != 0 && c.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
-		c.machine.clearStepResult(wire.PhaseUndo)
+	case wasInterrupted(r), r.ExitCode != 0 && p.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
+		p.machine.clearStepResult(wire.PhaseUndo)
 	case r.ExitCode != 0:
-		c.undoOrFail(ctx, c.FailureExit, stepError("the undo", r))
+		p.undoOrFail(ctx, p.FailureExit, stepError("the undo", r))
 	default:
-		c.enterRebootOrVerify(wire.PhaseUndoReboot)
+		p.enterRebootOrVerify(wire.PhaseUndoReboot)
 	}
 }
 
@@ -331,61 +331,61 @@ func stepError(what string, r shim.Result) error {
 }
 
 // enterRebootOrVerify continues after a successful script or undo. `reboot` is the phase in which it waits for a boot.
-func (c *phaseRunner) enterRebootOrVerify(reboot string) {
-	if c.phases.Reboot || c.machine.shutdownPending() {
-		c.enterPhase(reboot)
+func (p *phaseRunner) enterRebootOrVerify(reboot string) {
+	if p.phases.Reboot || p.machine.shutdownPending() {
+		p.enterPhase(reboot)
 	} else {
-		c.enterVerification()
+		p.enterVerification()
 	}
 }
 
-func (c *phaseRunner) enterVerification() {
-	c.LastBootID = c.currentBootID
-	c.UnplannedBoots = 0
-	if c.isUndoing() {
-		c.machine.printf("verifying the undo")
-		c.enterPhase(wire.PhaseUndoVerify)
+func (p *phaseRunner) enterVerification() {
+	p.LastBootID = p.currentBootID
+	p.UnplannedBoots = 0
+	if p.isUndoing() {
+		p.machine.printf("verifying the undo")
+		p.enterPhase(wire.PhaseUndoVerify)
 	} else {
-		c.machine.printf("verifying the change")
-		c.enterPhase(wire.PhaseVerify)
+		p.machine.printf("verifying the change")
+		p.enterPhase(wire.PhaseVerify)
 	}
 }
 
 // undoOrFail starts the undo, or ends the order.
-func (c *phaseRunner) undoOrFail(ctx context.Context, exit int, why error) {
+func (p *phaseRunner) undoOrFail(ctx context.Context, exit int, why error) {
 	stopped := ctx.Err() != nil
 	if stopped {
 		why = errStopped
 		exit = wire.ExitCutOff
 	}
 
-	c.machine.printf("%v", why)
-	if c.Phase == wire.PhaseUndoVerify {
-		c.endWithFailure(wire.OrderUndoFailed, "the undo ran but failed verification, so the machine's state is unknown")
+	p.machine.printf("%v", why)
+	if p.Phase == wire.PhaseUndoVerify {
+		p.endWithFailure(wire.OrderUndoFailed, "the undo ran but failed verification, so the machine's state is unknown")
 		return
 	}
 
-	if c.isUndoing() {
-		c.endWithFailure(wire.OrderUndoFailed, "the undo failed, so the machine's state is unknown")
+	if p.isUndoing() {
+		p.endWithFailure(wire.OrderUndoFailed, "the undo failed, so the machine's state is unknown")
 		return
 	}
 
-	c.FailedPhase = c.Phase
-	c.FailureExit = exit
-	c.FailureCause = failureCause(why)
+	p.FailedPhase = p.Phase
+	p.FailureExit = exit
+	p.FailureCause = failureCause(why)
 
 	switch {
-	case c.phases.Undo != nil:
-		c.enterPhase(wire.PhaseUndo)
+	case p.phases.Undo != nil:
+		p.enterPhase(wire.PhaseUndo)
 	case stopped:
-		c.endWithFailure(c.machine.stopRequestCauses()[0], "the order has no undo script, so the change remains in place")
+		p.endWithFailure(p.machine.stopRequestCauses()[0], "the order has no undo script, so the change remains in place")
 	default:
-		c.endWithFailure(wire.OrderUnverified, "the order has no undo script, so the change remains in place")
+		p.endWithFailure(wire.OrderUnverified, "the order has no undo script, so the change remains in place")
 	}
 }
 
 // endWithFailure ends an order that has failed.
-func (c *phaseRunner) endWithFailure(code, line string) {
-	c.machine.printf("%s", line)
-	c.result = &shim.Result{ExitCode: c.FailureExit, CauseCode: code, FailedPhase: c.FailedPhase, Warning: c.FailureCause}
+func (p *phaseRunner) endWithFailure(code, line string) {
+	p.machine.printf("%s", line)
+	p.result = &shim.Result{ExitCode: p.FailureExit, CauseCode: code, FailedPhase: p.FailedPhase, Warning: p.FailureCause}
 }

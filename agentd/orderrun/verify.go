@@ -47,90 +47,90 @@ func failureCause(failure error) string {
 }
 
 // runVerifyPhase runs a verification with its soak. It returns without a change of the phase if both must begin again.
-func (c *phaseRunner) runVerifyPhase(ctx context.Context) {
-	if c.LastBootID != c.currentBootID {
-		c.LastBootID = c.currentBootID
-		c.UnplannedBoots++
-		c.saveBestEffort()
-		c.machine.printf("the machine rebooted; restarting verification")
+func (p *phaseRunner) runVerifyPhase(ctx context.Context) {
+	if p.LastBootID != p.currentBootID {
+		p.LastBootID = p.currentBootID
+		p.UnplannedBoots++
+		p.saveBestEffort()
+		p.machine.printf("the machine rebooted; restarting verification")
 	}
 
-	if c.UnplannedBoots >= maxUnplannedBoots {
-		c.undoOrFail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errRebooted, c.UnplannedBoots))
+	if p.UnplannedBoots >= maxUnplannedBoots {
+		p.undoOrFail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errRebooted, p.UnplannedBoots))
 		return
 	}
 
-	c.machine.sleptSinceLastCall()
+	p.machine.sleptSinceLastCall()
 	var warning string
-	err := c.reachVerifyAndSoak(ctx)
+	err := p.reachVerifyAndSoak(ctx)
 	if err == nil {
-		warning, err = c.tryStandaloneCheck(ctx)
+		warning, err = p.tryStandaloneCheck(ctx)
 	}
 
 	switch {
 	case errors.Is(err, errSlept):
-		c.machine.printf("the machine was suspended; restarting verification")
-	case err != nil && c.waitOutShutdown(ctx, c.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
-	case errors.Is(err, errPlaneUnreachable) && c.healthChecks != nil: // the plane can cause this, so it must not end a version (R53)
-		c.undoOrFail(ctx, wire.ExitPlaneUnreached, err)
+		p.machine.printf("the machine was suspended; restarting verification")
+	case err != nil && p.waitOutShutdown(ctx, p.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
+	case errors.Is(err, errPlaneUnreachable) && p.healthChecks != nil: // the plane can cause this, so it must not end a version (R53)
+		p.undoOrFail(ctx, wire.ExitPlaneUnreached, err)
 	case err != nil:
-		c.undoOrFail(ctx, exitUnverified, err)
-	case c.isUndoing():
-		c.endWithFailure(wire.OrderUndone, "the change is undone")
+		p.undoOrFail(ctx, exitUnverified, err)
+	case p.isUndoing():
+		p.endWithFailure(wire.OrderUndone, "the change is undone")
 	default:
-		ofDepot := c.warnIfDepotUnreachable(ctx)
-		c.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
-		c.machine.printf("the change is verified")
+		ofDepot := p.warnIfDepotUnreachable(ctx)
+		p.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
+		p.machine.printf("the change is verified")
 	}
 }
 
 // warnIfDepotUnreachable returns the warning for a depot that does not answer, or "". That is no reason for an undo, because the
 // machine still gets orders.
-func (c *phaseRunner) warnIfDepotUnreachable(ctx context.Context) string {
+func (p *phaseRunner) warnIfDepotUnreachable(ctx context.Context) string {
 	try, cancel := context.WithTimeout(ctx, depotTimeout)
 	defer cancel()
-	err := c.machine.reachDepot(try)
+	err := p.machine.reachDepot(try)
 	if err == nil || ctx.Err() != nil {
 		return ""
 	}
 	if try.Err() != nil {
 		err = fmt.Errorf("the depot did not respond within %v", depotTimeout)
 	}
-	c.machine.printf("warning: %v", err)
+	p.machine.printf("warning: %v", err)
 	return wire.WarningDepotUnreachable
 }
 
-func (c *phaseRunner) reachVerifyAndSoak(ctx context.Context) error {
-	deadline := time.Now().Add(c.verifyTimeout())
-	if c.phases.HasUndoOrReboot() {
-		c.awaitEndOfBoot(ctx)
+func (p *phaseRunner) reachVerifyAndSoak(ctx context.Context) error {
+	deadline := time.Now().Add(p.verifyTimeout())
+	if p.phases.HasUndoOrReboot() {
+		p.awaitEndOfBoot(ctx)
 	}
 
-	if err := c.retryReachPlaneUntil(ctx, deadline); err != nil {
+	if err := p.retryReachPlaneUntil(ctx, deadline); err != nil {
 		return err
 	}
-	if err := c.retryVerifyUntil(ctx, deadline); err != nil {
+	if err := p.retryVerifyUntil(ctx, deadline); err != nil {
 		return err
 	}
-	if c.isUndoing() || c.phases.SoakDuration() == 0 {
+	if p.isUndoing() || p.phases.SoakDuration() == 0 {
 		return nil
 	}
 
-	if err := c.soak(ctx); err != nil {
+	if err := p.soak(ctx); err != nil {
 		return err
 	}
 
-	return c.retryReachPlaneUntil(ctx, time.Now().Add(c.verifyTimeout())) // a change can cut the network late, and nobody could undo it then
+	return p.retryReachPlaneUntil(ctx, time.Now().Add(p.verifyTimeout())) // a change can cut the network late, and nobody could undo it then
 }
 
 // awaitEndOfBoot waits until the services have started, because a late one can cut the network. Some boots never finish,
 // so it takes at most half of the time to verify.
-func (c *phaseRunner) awaitEndOfBoot(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, c.verifyTimeout()/2)
+func (p *phaseRunner) awaitEndOfBoot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, p.verifyTimeout()/2)
 	defer cancel()
-	for c.machine.isBooting() {
+	for p.machine.isBooting() {
 		if err := sleep(ctx, bootPollInterval); errors.Is(err, context.DeadlineExceeded) {
-			c.machine.printf("boot did not finish within %v; starting verification anyway", c.verifyTimeout()/2)
+			p.machine.printf("boot did not finish within %v; starting verification anyway", p.verifyTimeout()/2)
 			return
 		} else if err != nil {
 			return
@@ -138,25 +138,25 @@ func (c *phaseRunner) awaitEndOfBoot(ctx context.Context) {
 	}
 }
 
-func (c *phaseRunner) verifyTimeout() time.Duration {
-	return time.Duration(c.phases.WithinS) * time.Second
+func (p *phaseRunner) verifyTimeout() time.Duration {
+	return time.Duration(p.phases.WithinS) * time.Second
 }
 
 // checkNoSleepOrStop returns an error if the last try does not count.
-func (c *phaseRunner) checkNoSleepOrStop(ctx context.Context) error {
-	if ctx.Err() == nil && c.machine.sleptSinceLastCall() {
+func (p *phaseRunner) checkNoSleepOrStop(ctx context.Context) error {
+	if ctx.Err() == nil && p.machine.sleptSinceLastCall() {
 		return errSlept
 	}
 	return context.Cause(ctx)
 }
 
 // retryReachPlaneUntil returns nil as soon as the plane has answered.
-func (c *phaseRunner) retryReachPlaneUntil(ctx context.Context, deadline time.Time) error {
+func (p *phaseRunner) retryReachPlaneUntil(ctx context.Context, deadline time.Time) error {
 	var failure error
 	for delay := firstReachDelay; ; delay = min(2*delay, tryInterval) {
 		began := time.Now()
 		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryTimeout))
-		err := c.machine.reportAndReachPlane(try)
+		err := p.machine.reportAndReachPlane(try)
 		if failure == nil || try.Err() == nil { // an earlier error says more than the end of the time
 			failure = err
 		}
@@ -166,38 +166,38 @@ func (c *phaseRunner) retryReachPlaneUntil(ctx context.Context, deadline time.Ti
 			sleep(ctx, min(delay-time.Since(began), time.Until(deadline)))
 		}
 
-		if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil || err == nil {
+		if disturbed := p.checkNoSleepOrStop(ctx); disturbed != nil || err == nil {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
-			return fmt.Errorf("%w within %v: %w", errPlaneUnreachable, c.verifyTimeout(), failure)
+			return fmt.Errorf("%w within %v: %w", errPlaneUnreachable, p.verifyTimeout(), failure)
 		}
 	}
 }
 
 // retryVerifyUntil returns nil as soon as the verification has passed.
-func (c *phaseRunner) retryVerifyUntil(ctx context.Context, deadline time.Time) error {
+func (p *phaseRunner) retryVerifyUntil(ctx context.Context, deadline time.Time) error {
 	for {
 		began := time.Now()
-		err := c.tryVerifyScript(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
+		err := p.tryVerifyScript(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
 		if err != nil {
 			sleep(ctx, min(tryInterval-time.Since(began), time.Until(deadline)))
 		}
-		if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil || err == nil {
+		if disturbed := p.checkNoSleepOrStop(ctx); disturbed != nil || err == nil {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
-			return fmt.Errorf("%w within %v: %w", errNotPassed, c.verifyTimeout(), err)
+			return fmt.Errorf("%w within %v: %w", errNotPassed, p.verifyTimeout(), err)
 		}
 	}
 }
 
 // soak returns nil if every try has passed, the last one at the end of the soak. It can take a day, so a try that passes
 // writes nothing to the disk and sends nothing (R45).
-func (c *phaseRunner) soak(ctx context.Context) error {
-	length := c.phases.SoakDuration()
-	c.machine.printf("soaking for %v", length)
-	c.enterPhase(wire.PhaseSoak)
+func (p *phaseRunner) soak(ctx context.Context) error {
+	length := p.phases.SoakDuration()
+	p.machine.printf("soaking for %v", length)
+	p.enterPhase(wire.PhaseSoak)
 
 	start := time.Now()
 	for began := start; began.Sub(start) < length; {
@@ -205,8 +205,8 @@ func (c *phaseRunner) soak(ctx context.Context) error {
 			return err
 		}
 		began = time.Now()
-		err := c.tryVerifyScript(ctx, tryTimeout, true)
-		if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil {
+		err := p.tryVerifyScript(ctx, tryTimeout, true)
+		if disturbed := p.checkNoSleepOrStop(ctx); disturbed != nil {
 			return disturbed
 		}
 		if err != nil {
@@ -218,15 +218,15 @@ func (c *phaseRunner) soak(ctx context.Context) error {
 }
 
 // tryVerifyScript runs the script that verifies, if the order has one.
-func (c *phaseRunner) tryVerifyScript(ctx context.Context, limit time.Duration, quietly bool) error {
-	step, name := c.currentVerifyStep()
+func (p *phaseRunner) tryVerifyScript(ctx context.Context, limit time.Duration, quietly bool) error {
+	step, name := p.currentVerifyStep()
 	if step == "" {
 		return nil
 	}
 
-	run := c.machine.runStep
+	run := p.machine.runStep
 	if quietly {
-		run = c.machine.runStepQuietly
+		run = p.machine.runStepQuietly
 	}
 
 	if r := run(ctx, step, limit); r.ExitCode != 0 {

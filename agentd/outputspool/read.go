@@ -83,18 +83,18 @@ func scanSegmentEnd(path string, start int64) (int64, error) {
 }
 
 // State returns the range of output offsets that the spool holds.
-func (s *Reader) State() State {
+func (r *Reader) State() State {
 	var st State
-	if n := len(s.segs); n > 0 {
-		st.OldestOffset, st.EndOffset = s.segs[0].startOffset, s.segs[n-1].endOffset
+	if n := len(r.segs); n > 0 {
+		st.OldestOffset, st.EndOffset = r.segs[0].startOffset, r.segs[n-1].endOffset
 	}
 	return st
 }
 
 // Forget deletes all output, the oldest first, so that a crash leaves no gap.
-func (s *Reader) Forget() error {
-	for _, g := range s.segs {
-		if err := os.Remove(segmentPath(s.dir, g.startOffset)); err != nil {
+func (r *Reader) Forget() error {
+	for _, g := range r.segs {
+		if err := os.Remove(segmentPath(r.dir, g.startOffset)); err != nil {
 			return err
 		}
 	}
@@ -102,10 +102,10 @@ func (s *Reader) Forget() error {
 }
 
 // Cursor returns a cursor that starts at the given output offset.
-func (s *Reader) Cursor(from int64) *Cursor {
-	path := func(start int64) string { return segmentPath(s.dir, start) }
+func (r *Reader) Cursor(from int64) *Cursor {
+	path := func(start int64) string { return segmentPath(r.dir, start) }
 	return &Cursor{segmentPath: path, offset: max(from, 0), activeReads: new(atomic.Int32),
-		locate: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
+		locate: func(at int64) (State, segment) { return r.State(), segmentAt(r.segs, at) }}
 }
 
 // Cursor reads a spool forward. It is not safe for concurrent use.

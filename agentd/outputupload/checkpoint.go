@@ -47,30 +47,30 @@ func InitialCheckpointJSON(o *wire.Order) []byte {
 	return t.encode()
 }
 
-func (t *Checkpoint) encode() []byte {
-	text, err := json.Marshal(t)
+func (c *Checkpoint) encode() []byte {
+	text, err := json.Marshal(c)
 	if err != nil {
 		panic(err) // cannot happen: the times come from JSON
 	}
 	return text
 }
 
-func (t *Checkpoint) depotObject(stream string, number int) depot.Object {
-	return depot.Object{Slot: depot.SlotOf(t.Audience, t.MachineID, t.OrderID, t.OrderExpiresAt), Stream: stream, SequenceNumber: number}
+func (c *Checkpoint) depotObject(stream string, number int) depot.Object {
+	return depot.Object{Slot: depot.SlotOf(c.Audience, c.MachineID, c.OrderID, c.OrderExpiresAt), Stream: stream, SequenceNumber: number}
 }
 
 // isQuotaNearlyUsed reports whether the depot has room only for the end of the output.
-func (t *Checkpoint) isQuotaNearlyUsed() bool {
-	return t.QuotaUsedBytes >= depot.MaxOutputBytes-depot.OutputReserveBytes
+func (c *Checkpoint) isQuotaNearlyUsed() bool {
+	return c.QuotaUsedBytes >= depot.MaxOutputBytes-depot.OutputReserveBytes
 }
 
 // chooseNextSpan chooses the range of the next object from the output that the session has, which is [oldest, end). It reports
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
-func (t *Checkpoint) chooseNextSpan(oldest, end int64, ended bool) bool {
-	next := t.NextSpan
-	counted := t.Depot.PresignedPuts != nil // the order has only depot.MaxOutputPuts objects
+func (c *Checkpoint) chooseNextSpan(oldest, end int64, ended bool) bool {
+	next := c.NextSpan
+	counted := c.Depot.PresignedPuts != nil // the order has only depot.MaxOutputPuts objects
 	isLastObject := counted && next.ObjectNumber >= depot.MaxOutputPuts-1
-	if t.isQuotaNearlyUsed() || isLastObject {
+	if c.isQuotaNearlyUsed() || isLastObject {
 		if !ended {
 			return false
 		}
@@ -91,6 +91,6 @@ func (t *Checkpoint) chooseNextSpan(oldest, end int64, ended bool) bool {
 	}
 
 	next.RangeFixed = true
-	t.NextSpan = next
+	c.NextSpan = next
 	return true
 }

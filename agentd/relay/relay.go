@@ -61,13 +61,13 @@ type relay struct {
 }
 
 // run returns when the relay has ended and all its streams are closed.
-func (m *relay) run(ctx context.Context) *exitReason {
+func (r *relay) run(ctx context.Context) *exitReason {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	m.lastUsedAt = time.Now()
+	r.lastUsedAt = time.Now()
 	var watching sync.WaitGroup
-	watching.Go(func() { end(m.awaitExitReason(ctx)) })
-	m.acceptStreams(ctx, end)
+	watching.Go(func() { end(r.awaitExitReason(ctx)) })
+	r.acceptStreams(ctx, end)
 	watching.Wait()
 	if e, isExitReason := errors.AsType[*exitReason](context.Cause(ctx)); isExitReason {
 		return e
@@ -76,18 +76,18 @@ func (m *relay) run(ctx context.Context) *exitReason {
 }
 
 // awaitExitReason returns why the relay must end.
-func (m *relay) awaitExitReason(ctx context.Context) error {
+func (r *relay) awaitExitReason(ctx context.Context) error {
 	began := time.Now()
 	for {
-		if objection := m.host.reasonToExit(); objection != nil {
+		if objection := r.host.reasonToExit(); objection != nil {
 			return objection
 		}
 
 		// Only the wall clock counts the time in which the machine sleeps, and only the other one cannot be set back.
-		if max(time.Since(began), time.Since(began.Round(0))) >= m.lifetime {
+		if max(time.Since(began), time.Since(began.Round(0))) >= r.lifetime {
 			return &exitReason{0, "it reached its time limit"}
 		}
-		if m.unusedFor() >= wire.RelayIdleTimeout {
+		if r.unusedFor() >= wire.RelayIdleTimeout {
 			return &exitReason{0, "it was idle"}
 		}
 		if !backoff.Sleep(ctx, pollInterval) {
@@ -97,29 +97,29 @@ func (m *relay) awaitExitReason(ctx context.Context) error {
 }
 
 // beginUse keeps the relay open until done() is called.
-func (m *relay) beginUse() (done func()) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.activeUses++
+func (r *relay) beginUse() (done func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.activeUses++
 	return func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.activeUses--
-		m.lastUsedAt = time.Now()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.activeUses--
+		r.lastUsedAt = time.Now()
 	}
 }
 
-func (m *relay) unusedFor() time.Duration {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.activeUses > 0 {
+func (r *relay) unusedFor() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.activeUses > 0 {
 		return 0
 	}
-	return time.Since(m.lastUsedAt)
+	return time.Since(r.lastUsedAt)
 }
 
 // acceptStreams keeps one stream waiting at the depot, and serves those that are joined.
-func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) {
+func (r *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 
@@ -129,7 +129,7 @@ func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) 
 
 	arrived, logged := false, ""
 	for ctx.Err() == nil {
-		w, err := m.host.connectToDepot(ctx)
+		w, err := r.host.connectToDepot(ctx)
 		if err != nil && !arrived && time.Now().After(giveUp) {
 			end(exitReasonForDialError(err))
 			return
@@ -143,7 +143,7 @@ func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) 
 		if err != nil {
 			if err.Error() != logged && ctx.Err() == nil {
 				logged = err.Error()
-				fmt.Fprintf(m.log, "%s; trying again\n", logged)
+				fmt.Fprintf(r.log, "%s; trying again\n", logged)
 			}
 			delays.Wait(ctx)
 			continue
@@ -158,7 +158,7 @@ func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) 
 		}
 
 		serving.Go(func() {
-			if !m.newServer().serve(ctx, stream) {
+			if !r.newServer().serve(ctx, stream) {
 				backoff.Sleep(ctx, unauthenticatedDelay)
 			}
 			<-slots

@@ -16,19 +16,19 @@ type proxyChooser struct {
 }
 
 // tryDirectAndProxy calls connect() with each permitted setting, until one reaches the depot at the URL.
-func (r *proxyChooser) tryDirectAndProxy(url string, connect func(proxy.Setting) error) (err error) {
-	setting, isStored, _ := r.source.Read() // the agent reports an unreadable file
+func (c *proxyChooser) tryDirectAndProxy(url string, connect func(proxy.Setting) error) (err error) {
+	setting, isStored, _ := c.source.Read() // the agent reports an unreadable file
 	if isStored || !setting.IsUsedFor(url) {
 		return connect(setting)
 	}
 
 	routes := []proxy.Setting{{}, setting}
-	if r.lastNeededProxy {
+	if c.lastNeededProxy {
 		slices.Reverse(routes)
 	}
 	for _, via := range routes {
 		if err = connect(via); !errors.Is(err, depot.ErrUnreachable) {
-			r.lastNeededProxy = !via.URL.Empty()
+			c.lastNeededProxy = !via.URL.Empty()
 			break
 		}
 	}

@@ -32,7 +32,7 @@ type HealthScript struct {
 func (HealthScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
 // AuthorFingerprint returns the fingerprint of the key that wrote the check. It is "" if an older agent has stored the check.
-func (c *HealthScript) AuthorFingerprint() string { return string(c.Env[wire.AuthorEnvVar]) }
+func (s *HealthScript) AuthorFingerprint() string { return string(s.Env[wire.AuthorEnvVar]) }
 
 // HealthScriptPath returns the file of the script that a session's check has, or will have.
 func (k *Keeper) HealthScriptPath(session string, c *HealthScript) string {

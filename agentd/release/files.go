@@ -45,12 +45,12 @@ func ArchiveCacheIn(data string) ArchiveCache {
 }
 
 // OpenVerified returns the archive with this digest, or nil if it is missing or damaged. The caller must close it.
-func (f ArchiveCache) OpenVerified(release, digest string) *os.File {
+func (c ArchiveCache) OpenVerified(release, digest string) *os.File {
 	if _, err := secret.ParseDigest(digest); err != nil {
 		return nil
 	}
 
-	file, err := os.Open(filepath.Join(f.dir, release, digest))
+	file, err := os.Open(filepath.Join(c.dir, release, digest))
 	if err != nil {
 		return nil
 	}
@@ -65,8 +65,8 @@ func (f ArchiveCache) OpenVerified(release, digest string) *os.File {
 }
 
 // AddForAttempt makes the file at a path the archive of the release's attempt, and moves it. The caller has verified the digest.
-func (f ArchiveCache) AddForAttempt(release, digest, path string) {
-	dir := filepath.Join(f.dir, release)
+func (c ArchiveCache) AddForAttempt(release, digest, path string) {
+	dir := filepath.Join(c.dir, release)
 	os.MkdirAll(dir, 0o700)
 	os.Remove(filepath.Join(dir, linkAttempt))
 	os.Symlink(digest, filepath.Join(dir, linkAttempt))
@@ -74,50 +74,50 @@ func (f ArchiveCache) AddForAttempt(release, digest, path string) {
 }
 
 // linkedDigest returns the digest behind a link, or "".
-func (f ArchiveCache) linkedDigest(release, link string) string {
-	digest, _ := os.Readlink(filepath.Join(f.dir, release, link))
+func (c ArchiveCache) linkedDigest(release, link string) string {
+	digest, _ := os.Readlink(filepath.Join(c.dir, release, link))
 	return digest
 }
 
 // promoteOrDropAttempt ends an attempt, and drops the archives that are then neither current nor previous.
-func (f ArchiveCache) promoteOrDropAttempt(attempt Version, succeeded bool) {
+func (c ArchiveCache) promoteOrDropAttempt(attempt Version, succeeded bool) {
 	name := attempt.Name
-	dir := filepath.Join(f.dir, name)
+	dir := filepath.Join(c.dir, name)
 	if succeeded && attempt.IsRemoval() {
 		rmtree.Remove(dir)
 		return
 	}
 
-	tried := f.linkedDigest(name, linkAttempt)
-	sameFiles := tried != "" && tried == f.linkedDigest(name, linkCurrent)
+	tried := c.linkedDigest(name, linkAttempt)
+	sameFiles := tried != "" && tried == c.linkedDigest(name, linkCurrent)
 	if succeeded && !sameFiles {
 		os.Remove(filepath.Join(dir, linkPrevious))
 		os.Rename(filepath.Join(dir, linkCurrent), filepath.Join(dir, linkPrevious))
 		os.Rename(filepath.Join(dir, linkAttempt), filepath.Join(dir, linkCurrent))
 	}
 
-	stay := []string{linkCurrent, linkPrevious, f.linkedDigest(name, linkCurrent), f.linkedDigest(name, linkPrevious)}
+	stay := []string{linkCurrent, linkPrevious, c.linkedDigest(name, linkCurrent), c.linkedDigest(name, linkPrevious)}
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if !slices.Contains(stay, e.Name()) {
 			os.Remove(filepath.Join(dir, e.Name()))
 		}
 	}
-	f.MakeRoom(0)
+	c.MakeRoom(0)
 }
 
 // removeUnknownReleases drops the archives of all other releases. An older agent leaves them behind when it removes a release.
-func (f ArchiveCache) removeUnknownReleases(exists func(release string) bool) {
-	releases, _ := os.ReadDir(f.dir)
+func (c ArchiveCache) removeUnknownReleases(exists func(release string) bool) {
+	releases, _ := os.ReadDir(c.dir)
 	for _, e := range releases {
 		if !exists(e.Name()) {
-			rmtree.Remove(filepath.Join(f.dir, e.Name()))
+			rmtree.Remove(filepath.Join(c.dir, e.Name()))
 		}
 	}
 }
 
-func (f ArchiveCache) diskFreeBytes() int64 {
-	disk, _ := diskspace.Of(filepath.Dir(f.dir))
+func (c ArchiveCache) diskFreeBytes() int64 {
+	disk, _ := diskspace.Of(filepath.Dir(c.dir))
 	if disk.TotalBytes == 0 { // unknown, or without a limit
 		return maxKeptBytes + LowDiskBytes
 	}
@@ -125,10 +125,10 @@ func (f ArchiveCache) diskFreeBytes() int64 {
 }
 
 // HasRoom reports whether the disk can keep a further archive of this size, beside its unpacked files.
-func (f ArchiveCache) HasRoom(size int64) bool { return f.diskFreeBytes()-2*size >= fullDiskBytes }
+func (c ArchiveCache) HasRoom(size int64) bool { return c.diskFreeBytes()-2*size >= fullDiskBytes }
 
 // MakeRoom drops the archives that the disk cannot keep once this many bytes are written, and those beyond their limit.
-func (f ArchiveCache) MakeRoom(size int64) { f.evict(f.diskFreeBytes()-size, maxKeptBytes) }
+func (c ArchiveCache) MakeRoom(size int64) { c.evict(c.diskFreeBytes()-size, maxKeptBytes) }
 
 type keptArchive struct {
 	path                string
@@ -137,8 +137,8 @@ type keptArchive struct {
 }
 
 // evict applies each archive's need to a disk with "free" bytes, and leaves at most "limit" bytes.
-func (f ArchiveCache) evict(free, limit int64) {
-	archives := f.inEvictionOrder()
+func (c ArchiveCache) evict(free, limit int64) {
+	archives := c.inEvictionOrder()
 	var total int64
 	for _, a := range archives {
 		total += a.size
@@ -153,11 +153,11 @@ func (f ArchiveCache) evict(free, limit int64) {
 }
 
 // inEvictionOrder returns the archives of previous versions and then the others, each with the largest first.
-func (f ArchiveCache) inEvictionOrder() []keptArchive {
+func (c ArchiveCache) inEvictionOrder() []keptArchive {
 	var previous, others []keptArchive
-	releases, _ := os.ReadDir(f.dir)
+	releases, _ := os.ReadDir(c.dir)
 	for _, release := range releases {
-		dir := filepath.Join(f.dir, release.Name())
+		dir := filepath.Join(c.dir, release.Name())
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
 			info, err := e.Info()
@@ -165,7 +165,7 @@ func (f ArchiveCache) inEvictionOrder() []keptArchive {
 				continue
 			}
 			a := keptArchive{filepath.Join(dir, e.Name()), info.Size(), fullDiskBytes}
-			if e.Name() == f.linkedDigest(release.Name(), linkPrevious) {
+			if e.Name() == c.linkedDigest(release.Name(), linkPrevious) {
 				a.evictBelowFreeBytes = LowDiskBytes
 				previous = append(previous, a)
 			} else {

@@ -19,39 +19,39 @@ type unreapedHosts struct {
 	wake chan struct{} // signals that a PID was added; its process may have exited already
 }
 
-func (c *unreapedHosts) init() {
-	if c.pids == nil {
-		c.pids, c.wake = map[int]struct{}{}, make(chan struct{}, 1)
+func (h *unreapedHosts) init() {
+	if h.pids == nil {
+		h.pids, h.wake = map[int]struct{}{}, make(chan struct{}, 1)
 	}
 }
 
-func (c *unreapedHosts) add(pids ...int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (h *unreapedHosts) add(pids ...int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 
-	c.init()
+	h.init()
 	for _, p := range pids {
 		if p > 1 {
-			c.pids[p] = struct{}{}
+			h.pids[p] = struct{}{}
 		}
 	}
 
 	select {
-	case c.wake <- struct{}{}:
+	case h.wake <- struct{}{}:
 	default:
 	}
 }
 
 // reap collects the exit status of the processes that have ended, and removes their PIDs.
-func (c *unreapedHosts) reap() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for p := range c.pids {
+func (h *unreapedHosts) reap() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for p := range h.pids {
 		var st syscall.WaitStatus
 		got, err := syscall.Wait4(p, &st, syscall.WNOHANG, nil)
 		cannotBeReaped := err != nil && err != syscall.EINTR
 		if got == p || cannotBeReaped {
-			delete(c.pids, p)
+			delete(h.pids, p)
 		}
 	}
 }

@@ -152,10 +152,10 @@ type HostConn struct {
 //
 // HandOver returns false without an error if the session host runs an older version without handover support,
 // or if the connection cannot be passed on. The caller must then relay the client's bytes.
-func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
-	to, unix := s.Conn.(*net.UnixConn)
+func (c *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
+	to, unix := c.Conn.(*net.UnixConn)
 	from, socket := client.(syscall.Conn)
-	canPassSocket := s.acceptsHandover && unix && socket
+	canPassSocket := c.acceptsHandover && unix && socket
 	if !canPassSocket || len(read) > frame.MaxPayload {
 		return false, nil
 	}

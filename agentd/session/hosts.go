@@ -94,15 +94,15 @@ type hostPool struct {
 }
 
 // takeIdle removes and returns the most recently used idle session host, or nil if none is idle.
-func (s *hostPool) takeIdle() *sessionHost {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	n := len(s.idle) - 1
+func (p *hostPool) takeIdle() *sessionHost {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := len(p.idle) - 1
 	if n < 0 {
 		return nil
 	}
-	h := s.idle[n]
-	s.idle = slices.Delete(s.idle, n, n+1)
+	h := p.idle[n]
+	p.idle = slices.Delete(p.idle, n, n+1)
 	return h
 }
 
@@ -137,64 +137,64 @@ func (m *Manager) PrestartHost() {
 
 // reuseWhenDone waits in the background until h's session has ended. Then it calls ended() and keeps h for the next
 // session.
-func (s *hostPool) reuseWhenDone(h *sessionHost, ended func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (p *hostPool) reuseWhenDone(h *sessionHost, ended func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	if s.closed {
+	if p.closed {
 		h.close()
 		return
 	}
 
-	if s.busy == nil {
-		s.busy = map[*sessionHost]struct{}{}
+	if p.busy == nil {
+		p.busy = map[*sessionHost]struct{}{}
 	}
 
-	s.busy[h] = struct{}{}
-	s.resetIdleTimer()
-	s.wg.Go(func() {
+	p.busy[h] = struct{}{}
+	p.resetIdleTimer()
+	p.wg.Go(func() {
 		ok := h.waitIdle()
 		ended()
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.busy, h)
-		if !ok || s.closed || len(s.idle) >= maxIdleHosts {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.busy, h)
+		if !ok || p.closed || len(p.idle) >= maxIdleHosts {
 			h.close()
 			return
 		}
-		s.idle = append(s.idle, h)
-		s.resetIdleTimer()
+		p.idle = append(p.idle, h)
+		p.resetIdleTimer()
 	})
 }
 
 // resetIdleTimer restarts the timer that shuts down idle session hosts. The caller holds the mutex.
-func (s *hostPool) resetIdleTimer() {
-	if s.idleTimer == nil {
-		s.idleTimer = time.AfterFunc(idleHostLifetime, s.closeIdle)
+func (p *hostPool) resetIdleTimer() {
+	if p.idleTimer == nil {
+		p.idleTimer = time.AfterFunc(idleHostLifetime, p.closeIdle)
 	} else {
-		s.idleTimer.Reset(idleHostLifetime)
+		p.idleTimer.Reset(idleHostLifetime)
 	}
 }
 
 // closeIdle ends all idle session hosts.
-func (s *hostPool) closeIdle() {
-	for h := s.takeIdle(); h != nil; h = s.takeIdle() {
+func (p *hostPool) closeIdle() {
+	for h := p.takeIdle(); h != nil; h = p.takeIdle() {
 		h.close()
 	}
 }
 
 // close disconnects from all session hosts. Each of them finishes its session, if it has one, and
 // exits.
-func (s *hostPool) close() {
-	s.mu.Lock()
-	s.closed = true
-	if s.idleTimer != nil {
-		s.idleTimer.Stop()
+func (p *hostPool) close() {
+	p.mu.Lock()
+	p.closed = true
+	if p.idleTimer != nil {
+		p.idleTimer.Stop()
 	}
-	for h := range s.busy {
+	for h := range p.busy {
 		h.close()
 	}
-	s.mu.Unlock()
-	s.closeIdle()
-	s.wg.Wait()
+	p.mu.Unlock()
+	p.closeIdle()
+	p.wg.Wait()
 }

@@ -152,8 +152,8 @@ func Remove(data string, fingerprints []string, number ChangeNumber) (missing []
 }
 
 // remove deletes keys from one file, and returns the keys that the file had before.
-func (l signersFile) remove(data string, fingerprints []string) ([]wire.Signer, error) {
-	have, err := l.read(data)
+func (f signersFile) remove(data string, fingerprints []string) ([]wire.Signer, error) {
+	have, err := f.read(data)
 	if err != nil {
 		return nil, err
 	}
@@ -163,12 +163,12 @@ func (l signersFile) remove(data string, fingerprints []string) ([]wire.Signer, 
 		return have, nil
 	}
 
-	text, err := l.format(keep)
+	text, err := f.format(keep)
 	if err != nil {
 		return nil, err
 	}
 
-	return have, l.write(data, text)
+	return have, f.write(data, text)
 }
 
 func hasKey(keys []wire.Signer, fingerprint string) bool {

@@ -56,8 +56,8 @@ var signersFiles = []signersFile{
 }
 
 // read returns the keys in the file. A line that a person has added can narrow its key further than the file does.
-func (l signersFile) read(data string) ([]wire.Signer, error) {
-	file := filepath.Join(data, l.name)
+func (f signersFile) read(data string) ([]wire.Signer, error) {
+	file := filepath.Join(data, f.name)
 	b, err := durable.ReadPrivate(file, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -65,7 +65,7 @@ func (l signersFile) read(data string) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
-	if l.kind == wire.SignerLimited && statebackup.HasBitFlip(file) { // the bit could widen a limit
+	if f.kind == wire.SignerLimited && statebackup.HasBitFlip(file) { // the bit could widen a limit
 		return nil, fmt.Errorf("cannot read the signers: %s is damaged", file)
 	}
 
@@ -75,21 +75,21 @@ func (l signersFile) read(data string) ([]wire.Signer, error) {
 	}
 
 	for i, s := range keys {
-		if l.kind == wire.SignerLimited && s.Limits == nil {
+		if f.kind == wire.SignerLimited && s.Limits == nil {
 			return nil, fmt.Errorf("cannot read the signers: %s: the key %s has no limits", file, s.Fingerprint)
 		}
-		keys[i].OrdersOnly = s.OrdersOnly || l.kind != wire.SignerFull
+		keys[i].OrdersOnly = s.OrdersOnly || f.kind != wire.SignerFull
 	}
 
 	return keys, nil
 }
 
 // format returns the content of the file for these keys.
-func (l signersFile) format(keys []wire.Signer) ([]byte, error) {
+func (f signersFile) format(keys []wire.Signer) ([]byte, error) {
 	var text []byte
 	for _, s := range keys {
 		format := signerfile.Format
-		if s.Kind() == wire.SignerOrdersOnly && l.kind == wire.SignerOrdersOnly {
+		if s.Kind() == wire.SignerOrdersOnly && f.kind == wire.SignerOrdersOnly {
 			format = signerfile.FormatWithoutLimits
 		}
 		text = append(text, format([]wire.Signer{s})...)
@@ -105,8 +105,8 @@ func (l signersFile) format(keys []wire.Signer) ([]byte, error) {
 	return text, nil
 }
 
-func (l signersFile) write(data string, text []byte) error {
-	if err := reserve.WriteFile(filepath.Join(data, l.name), text); err != nil {
+func (f signersFile) write(data string, text []byte) error {
+	if err := reserve.WriteFile(filepath.Join(data, f.name), text); err != nil {
 		return fmt.Errorf("cannot write the signers: %w", err)
 	}
 	return nil

@@ -143,7 +143,7 @@ func (s *Sockets) forwardRequest(l *listener, message []byte) []byte {
 }
 
 // Serve passes requests to the client until its connection ends, and then closes the connection.
-func (l *Forwarder) Serve(client net.Conn) {
+func (f *Forwarder) Serve(client net.Conn) {
 	answers := make(chan []byte)
 	go func() { // this goroutine ends when the connection is closed
 		defer close(answers)
@@ -165,7 +165,7 @@ func (l *Forwarder) Serve(client net.Conn) {
 		select {
 		case <-answers: // the client has gone, or has answered without a request
 			return
-		case r := <-l.requests:
+		case r := <-f.requests:
 			client.SetDeadline(time.Now().Add(answerTimeout))
 			client.Write(r.message) // ignore the error: if the write fails, reading the answer fails too
 			r.answer <- <-answers

@@ -36,8 +36,8 @@ func digest(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func (v *fileState) encode() []byte {
-	line, _ := json.Marshal(v) // cannot fail for these types
+func (s *fileState) encode() []byte {
+	line, _ := json.Marshal(s) // cannot fail for these types
 	return fmt.Appendf(nil, "%s\n%s", digest(line), line)
 }
 
@@ -101,25 +101,25 @@ func digestOfFiles(data string, names []string) (string, error) {
 	return digest(sums), nil
 }
 
-func (v *fileState) sameInodeOrMtime(o *fileState) bool {
-	sameInode := v.Inode == o.Inode && v.BornUnixNano == o.BornUnixNano
-	return sameInode || v.ChangedUnixNano == o.ChangedUnixNano
+func (s *fileState) sameInodeOrMtime(o *fileState) bool {
+	sameInode := s.Inode == o.Inode && s.BornUnixNano == o.BornUnixNano
+	return sameInode || s.ChangedUnixNano == o.ChangedUnixNano
 }
 
-// isBitFlipOf reports whether v is the same file as `good`, and differs from it in exactly one bit.
-func (v *fileState) isBitFlipOf(good *fileState) bool {
-	if !v.sameInodeOrMtime(good) || len(v.Content) != len(good.Content) {
+// isBitFlipOf reports whether s is the same file as `good`, and differs from it in exactly one bit.
+func (s *fileState) isBitFlipOf(good *fileState) bool {
+	if !s.sameInodeOrMtime(good) || len(s.Content) != len(good.Content) {
 		return false
 	}
 	flipped := 0
-	for i, b := range v.Content {
+	for i, b := range s.Content {
 		flipped += bits.OnesCount8(b ^ good.Content[i])
 	}
 	return flipped == 1
 }
 
-// isTruncationOf reports whether v is the same file as `good`, and lacks more of its end than white space.
-func (v *fileState) isTruncationOf(good *fileState) bool {
-	rest, begins := bytes.CutPrefix(good.Content, v.Content)
-	return v.sameInodeOrMtime(good) && begins && len(bytes.TrimSpace(rest)) > 0
+// isTruncationOf reports whether s is the same file as `good`, and lacks more of its end than white space.
+func (s *fileState) isTruncationOf(good *fileState) bool {
+	rest, begins := bytes.CutPrefix(good.Content, s.Content)
+	return s.sameInodeOrMtime(good) && begins && len(bytes.TrimSpace(rest)) > 0
 }

@@ -144,30 +144,30 @@ func decideAction(data string, file File) (f plannedAction, err error) {
 	return f, nil
 }
 
-func (v *fileState) isCorruptionOf(was *fileState) bool {
-	return v.isBitFlipOf(was) || v.isTruncationOf(was)
+func (s *fileState) isCorruptionOf(was *fileState) bool {
+	return s.isBitFlipOf(was) || s.isTruncationOf(was)
 }
 
-// isRemovedOrReplacedBy reports whether now, which may be nil, is no longer the file that v describes.
-func (v *fileState) isRemovedOrReplacedBy(now *fileState) bool {
-	return now == nil || !now.sameInodeOrMtime(v)
+// isRemovedOrReplacedBy reports whether now, which may be nil, is no longer the file that s describes.
+func (s *fileState) isRemovedOrReplacedBy(now *fileState) bool {
+	return now == nil || !now.sameInodeOrMtime(s)
 }
 
-func (f plannedAction) apply(path string) error {
-	switch f.action {
+func (a plannedAction) apply(path string) error {
+	switch a.action {
 	case actionRefresh:
-		return durable.WriteFile(path+Suffix, f.original.encode(), 0o600)
+		return durable.WriteFile(path+Suffix, a.original.encode(), 0o600)
 	case actionDeleteCopy:
 		return durable.Remove(path + Suffix)
 	case actionRepair:
-		if err := durable.WriteFile(path, f.backup.Content, 0o600); err != nil {
+		if err := durable.WriteFile(path, a.backup.Content, 0o600); err != nil {
 			return err
 		}
 		repaired, err := readOriginal(path) // the copy must record the new inode
 		if err != nil || repaired == nil {
 			return err
 		}
-		repaired.WitnessesDigest = f.backup.WitnessesDigest
+		repaired.WitnessesDigest = a.backup.WitnessesDigest
 		return durable.WriteFile(path+Suffix, repaired.encode(), 0o600)
 	}
 

@@ -16,34 +16,34 @@ import (
 func isUnreadableEntry(at string) bool { return unix.Access(at, unix.R_OK) != nil }
 
 // markReported records that the client knows of an entry.
-func (l *fsnotifyScan) markReported(at string) {
+func (s *fsnotifyScan) markReported(at string) {
 	dir := filepath.Dir(at)
-	if l.reportedNamesByDir[dir] == nil {
-		l.reportedNamesByDir[dir] = map[string]bool{}
+	if s.reportedNamesByDir[dir] == nil {
+		s.reportedNamesByDir[dir] = map[string]bool{}
 	}
-	l.reportedNamesByDir[dir][filepath.Base(at)] = true
+	s.reportedNamesByDir[dir][filepath.Base(at)] = true
 	if isUnreadableEntry(at) {
-		l.polledDirs[dir] = true
+		s.polledDirs[dir] = true
 	}
 }
 
 // wasReported reports whether the client knows of an entry.
-func (l *fsnotifyScan) wasReported(at string) bool {
-	return l.reportedNamesByDir[filepath.Dir(at)][filepath.Base(at)]
+func (s *fsnotifyScan) wasReported(at string) bool {
+	return s.reportedNamesByDir[filepath.Dir(at)][filepath.Base(at)]
 }
 
 // rescanPolledDirs reports the entries that have come and gone in blocked directories.
-func (l *fsnotifyScan) rescanPolledDirs() error {
-	for dir := range l.polledDirs {
-		if err := l.rescanDir(dir); err != nil {
+func (s *fsnotifyScan) rescanPolledDirs() error {
+	for dir := range s.polledDirs {
+		if err := s.rescanDir(dir); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *fsnotifyScan) rescanDir(dir string) error {
-	delete(l.polledDirs, dir)
+func (s *fsnotifyScan) rescanDir(dir string) error {
+	delete(s.polledDirs, dir)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil // the watch of the parent directory reports the change
@@ -53,24 +53,24 @@ func (l *fsnotifyScan) rescanDir(dir string) error {
 	for _, e := range entries {
 		present[e.Name()] = true
 		at := filepath.Join(dir, e.Name())
-		if l.wasReported(at) {
-			l.markReported(at)
+		if s.wasReported(at) {
+			s.markReported(at)
 			continue
 		}
 
 		if e.Type().IsRegular() {
-			l.watcher.Add(at) // fsnotify has not opened the file; if that fails, only its later changes are missed
+			s.watcher.Add(at) // fsnotify has not opened the file; if that fails, only its later changes are missed
 		}
-		if err := l.handleListedEntry(at, e.IsDir()); err != nil {
+		if err := s.handleListedEntry(at, e.IsDir()); err != nil {
 			return err
 		}
 	}
 
-	for name := range l.reportedNamesByDir[dir] {
+	for name := range s.reportedNamesByDir[dir] {
 		if present[name] {
 			continue
 		}
-		if err := l.handleEvent(fsnotify.Event{Name: filepath.Join(dir, name), Op: fsnotify.Remove}); err != nil {
+		if err := s.handleEvent(fsnotify.Event{Name: filepath.Join(dir, name), Op: fsnotify.Remove}); err != nil {
 			return err
 		}
 	}

@@ -70,13 +70,13 @@ func fsnotifyError(err error, path string) error {
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 
-func (l *fsnotifyScan) close() { l.watcher.Close() }
+func (s *fsnotifyScan) close() { s.watcher.Close() }
 
-func (l *fsnotifyScan) run(ctx context.Context, t *reporter) error {
-	l.report = t.checkPathAndReport
-	err := l.reportAndWatchEntries(l.target.Path)
+func (s *fsnotifyScan) run(ctx context.Context, t *reporter) error {
+	s.report = t.checkPathAndReport
+	err := s.reportAndWatchEntries(s.target.Path)
 	if err == nil {
-		l.listedEventType = wire.WatchCreated
+		s.listedEventType = wire.WatchCreated
 		err = t.reportReady()
 	}
 
@@ -88,21 +88,21 @@ func (l *fsnotifyScan) run(ctx context.Context, t *reporter) error {
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-pollTicker.C:
-			if err = l.target.checkStillAtPath(); err == nil {
-				err = l.rescanPolledDirs()
+			if err = s.target.checkStillAtPath(); err == nil {
+				err = s.rescanPolledDirs()
 			}
-		case ev, ok := <-l.changes:
+		case ev, ok := <-s.changes:
 			if !ok {
 				return errors.New("the operating system stopped the watch")
 			}
-			err = l.handleEvent(ev)
-		case failed := <-l.watcher.Errors:
+			err = s.handleEvent(ev)
+		case failed := <-s.watcher.Errors:
 			if errors.Is(failed, fs.ErrNotExist) {
 				continue // fsnotify could not open an entry, such as a dangling symbolic link
 			}
 			if errors.Is(failed, fsnotify.ErrEventOverflow) {
 				err = overflowError{wire.OverflowKernel}
-			} else if err = fsnotifyError(failed, l.target.Path); failed == nil {
+			} else if err = fsnotifyError(failed, s.target.Path); failed == nil {
 				return errors.New("the operating system stopped the watch")
 			}
 		}
@@ -113,17 +113,17 @@ func (l *fsnotifyScan) run(ctx context.Context, t *reporter) error {
 
 // reportAndWatchEntries reports the entries of a directory that is already watched, and watches its
 // subdirectories.
-func (l *fsnotifyScan) reportAndWatchEntries(dir string) error {
+func (s *fsnotifyScan) reportAndWatchEntries(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the watch of the parent directory reports the removal
 	}
-	if err != nil && dir == l.target.Path {
+	if err != nil && dir == s.target.Path {
 		return fsnotifyError(err, dir)
 	}
 
 	for _, e := range entries {
-		if err := l.handleListedEntry(filepath.Join(dir, e.Name()), e.IsDir()); err != nil {
+		if err := s.handleListedEntry(filepath.Join(dir, e.Name()), e.IsDir()); err != nil {
 			return err
 		}
 	}
@@ -132,81 +132,81 @@ func (l *fsnotifyScan) reportAndWatchEntries(dir string) error {
 }
 
 // handleListedEntry emits an event for a directory entry. If the entry is a subdirectory, the scan also watches it.
-func (l *fsnotifyScan) handleListedEntry(at string, dir bool) error {
-	l.markReported(at)
-	if l.listedEventType != wire.WatchExists || l.target.ReportExisting {
-		if err := l.reportEntry(l.listedEventType, at, dir); err != nil {
+func (s *fsnotifyScan) handleListedEntry(at string, dir bool) error {
+	s.markReported(at)
+	if s.listedEventType != wire.WatchExists || s.target.ReportExisting {
+		if err := s.reportEntry(s.listedEventType, at, dir); err != nil {
 			return err
 		}
 	}
 
-	if !dir || !l.target.recursive() || l.watchedDirs[at] {
+	if !dir || !s.target.recursive() || s.watchedDirs[at] {
 		return nil
 	}
 
-	err := l.watcher.Add(at)
+	err := s.watcher.Add(at)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return nil
 	case errors.Is(err, fs.ErrPermission):
-		return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: l.relativePath(at), IsDirectory: true, Reason: wire.UnwatchedForbidden})
+		return s.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: s.relativePath(at), IsDirectory: true, Reason: wire.UnwatchedForbidden})
 	case err != nil:
 		return fsnotifyError(err, at)
 	}
 
-	l.watchedDirs[at] = true
-	return l.reportAndWatchEntries(at)
+	s.watchedDirs[at] = true
+	return s.reportAndWatchEntries(at)
 }
 
-func (l *fsnotifyScan) relativePath(at string) wire.Bytes {
-	return wire.Bytes(strings.TrimPrefix(strings.TrimPrefix(at, l.target.Path), "/"))
+func (s *fsnotifyScan) relativePath(at string) wire.Bytes {
+	return wire.Bytes(strings.TrimPrefix(strings.TrimPrefix(at, s.target.Path), "/"))
 }
 
-func (l *fsnotifyScan) reportEntry(event, at string, dir bool) error {
-	if filepath.Dir(at) == l.target.Path && !l.target.includesTopLevel(filepath.Base(at)) {
+func (s *fsnotifyScan) reportEntry(event, at string, dir bool) error {
+	if filepath.Dir(at) == s.target.Path && !s.target.includesTopLevel(filepath.Base(at)) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: event, Path: l.relativePath(at), IsDirectory: dir})
+	return s.report(wire.WatchEvent{Event: event, Path: s.relativePath(at), IsDirectory: dir})
 }
 
-func (l *fsnotifyScan) handleEvent(ev fsnotify.Event) error {
+func (s *fsnotifyScan) handleEvent(ev fsnotify.Event) error {
 	at := ev.Name
-	if at == l.target.Path {
+	if at == s.target.Path {
 		switch {
 		case ev.Has(fsnotify.Remove), ev.Has(fsnotify.Rename):
-			return goneError(l.target)
-		case ev.Has(fsnotify.Chmod) && l.target.OnlyEntryName == "":
-			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, IsDirectory: true})
+			return goneError(s.target)
+		case ev.Has(fsnotify.Chmod) && s.target.OnlyEntryName == "":
+			return s.report(wire.WatchEvent{Event: wire.WatchAttributes, IsDirectory: true})
 		}
 		return nil
 	}
 
 	switch {
 	case ev.Has(fsnotify.Create):
-		if l.wasReported(at) && isUnreadableEntry(at) {
+		if s.wasReported(at) && isUnreadableEntry(at) {
 			return nil // fsnotify reports such an entry again at each change of its directory
 		}
 		st, err := os.Lstat(at)
-		return l.handleListedEntry(at, err == nil && st.IsDir())
+		return s.handleListedEntry(at, err == nil && st.IsDir())
 	case ev.Has(fsnotify.Remove), ev.Has(fsnotify.Rename):
-		dir := l.watchedDirs[at]
-		delete(l.reportedNamesByDir[filepath.Dir(at)], filepath.Base(at))
-		for d := range l.watchedDirs {
+		dir := s.watchedDirs[at]
+		delete(s.reportedNamesByDir[filepath.Dir(at)], filepath.Base(at))
+		for d := range s.watchedDirs {
 			if d == at || strings.HasPrefix(d, at+"/") {
-				l.watcher.Remove(d) // Remove fails if the watch has already ended
-				delete(l.watchedDirs, d)
-				delete(l.reportedNamesByDir, d)
-				delete(l.polledDirs, d)
+				s.watcher.Remove(d) // Remove fails if the watch has already ended
+				delete(s.watchedDirs, d)
+				delete(s.reportedNamesByDir, d)
+				delete(s.polledDirs, d)
 			}
 		}
-		return l.reportEntry(wire.WatchRemoved, at, dir)
+		return s.reportEntry(wire.WatchRemoved, at, dir)
 	case ev.Has(fsnotify.Write):
-		if l.watchedDirs[at] {
+		if s.watchedDirs[at] {
 			return nil // the changes inside the directory have their own events
 		}
-		return l.reportEntry(wire.WatchModified, at, false)
+		return s.reportEntry(wire.WatchModified, at, false)
 	case ev.Has(fsnotify.Chmod):
-		return l.reportEntry(wire.WatchAttributes, at, l.watchedDirs[at])
+		return s.reportEntry(wire.WatchAttributes, at, s.watchedDirs[at])
 	}
 
 	return nil

@@ -16,20 +16,20 @@ import (
 // call, so a missing IN_MOVED_TO means that the entry was moved out of the tree.
 const movedToTimeout = 2 * time.Millisecond
 
-func (l *inotifyScan) run(ctx context.Context, t *reporter) error {
-	l.report = t.checkPathAndReport
-	fd, err := unix.Openat(l.rootFd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+func (s *inotifyScan) run(ctx context.Context, t *reporter) error {
+	s.report = t.checkPathAndReport
+	fd, err := unix.Openat(s.rootFd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return watchError(err, l.target.Path)
+		return watchError(err, s.target.Path)
 	}
 
-	err = l.reportEntries(l.root, fd)
+	err = s.reportEntries(s.root, fd)
 	unix.Close(fd)
 	if err == nil {
-		err = l.watchUnwatchedDirs(l.root)
+		err = s.watchUnwatchedDirs(s.root)
 	}
 	if err == nil {
-		l.listedEventType = wire.WatchCreated
+		s.listedEventType = wire.WatchCreated
 		err = t.reportReady()
 	}
 
@@ -37,9 +37,9 @@ func (l *inotifyScan) run(ctx context.Context, t *reporter) error {
 	defer pollTicker.Stop()
 
 	for err == nil {
-		n, ok, failed := l.queue.next()
+		n, ok, failed := s.queue.next()
 		if ok {
-			err = l.handleNotice(ctx, n)
+			err = s.handleNotice(ctx, n)
 			continue
 		}
 
@@ -47,13 +47,13 @@ func (l *inotifyScan) run(ctx context.Context, t *reporter) error {
 			break
 		}
 
-		l.closeCachedDir()
+		s.closeCachedDir()
 		select {
 		case <-ctx.Done():
 			err = ctx.Err()
-		case <-l.queue.arrived:
+		case <-s.queue.arrived:
 		case <-pollTicker.C:
-			err = l.target.checkStillAtPath()
+			err = s.target.checkStillAtPath()
 		}
 	}
 
@@ -61,32 +61,32 @@ func (l *inotifyScan) run(ctx context.Context, t *reporter) error {
 }
 
 // handleNotice applies an inotify event to the in-memory tree and reports the change to the client.
-func (l *inotifyScan) handleNotice(ctx context.Context, x inotifyNotice) error {
+func (s *inotifyScan) handleNotice(ctx context.Context, x inotifyNotice) error {
 	if x.mask&unix.IN_Q_OVERFLOW != 0 {
 		return overflowError{wire.OverflowKernel}
 	}
 
-	n := l.byWd[x.wd]
+	n := s.byWd[x.wd]
 	if n == nil {
 		return nil // the notice is for a directory that is no longer in the tree
 	}
 
 	switch {
-	case x.mask&unix.IN_UNMOUNT != 0 && n != l.root:
+	case x.mask&unix.IN_UNMOUNT != 0 && n != s.root:
 		return overflowError{wire.OverflowChanged}
-	case x.mask&unix.IN_IGNORED != 0 && n != l.root:
-		delete(l.byWd, n.wd)
+	case x.mask&unix.IN_IGNORED != 0 && n != s.root:
+		delete(s.byWd, n.wd)
 		n.wd = -1
-		l.unwatchedCount++
+		s.unwatchedCount++
 		return nil
 	case x.mask&(unix.IN_IGNORED|unix.IN_UNMOUNT|unix.IN_DELETE_SELF|unix.IN_MOVE_SELF) != 0:
-		if n == l.root {
-			return goneError(l.target)
+		if n == s.root {
+			return goneError(s.target)
 		}
 		return nil
 	case x.name == "":
-		if n == l.root && x.mask&unix.IN_ATTRIB != 0 && l.target.OnlyEntryName == "" {
-			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, IsDirectory: true})
+		if n == s.root && x.mask&unix.IN_ATTRIB != 0 && s.target.OnlyEntryName == "" {
+			return s.report(wire.WatchEvent{Event: wire.WatchAttributes, IsDirectory: true})
 		}
 		return nil // the watch of the parent directory reports the same change
 	}
@@ -99,83 +99,83 @@ func (l *inotifyScan) handleNotice(ctx context.Context, x inotifyNotice) error {
 
 	switch {
 	case x.mask&unix.IN_CREATE != 0:
-		return l.handleAdded(n, x.name, dir, n.takeListedName(x.name, l.queue.lastDequeuedSeq()))
+		return s.handleAdded(n, x.name, dir, n.takeListedName(x.name, s.queue.lastDequeuedSeq()))
 	case x.mask&unix.IN_MOVED_TO != 0:
 		n.takeListedName(x.name, 0)
 		n.lastMovedIn = movedInEntry{name: x.name, isDir: dir}
-		return l.handleAdded(n, x.name, dir, false)
+		return s.handleAdded(n, x.name, dir, false)
 	case x.mask&unix.IN_DELETE != 0:
-		return l.handleRemoved(n, x.name, dir)
+		return s.handleRemoved(n, x.name, dir)
 	case x.mask&unix.IN_MOVED_FROM != 0:
-		return l.handleMovedFrom(ctx, n, x, movedIn)
+		return s.handleMovedFrom(ctx, n, x, movedIn)
 	case x.mask&unix.IN_MODIFY != 0:
-		return l.reportEntry(wire.WatchModified, n, x.name, dir)
+		return s.reportEntry(wire.WatchModified, n, x.name, dir)
 	case x.mask&unix.IN_CLOSE_WRITE != 0:
-		return l.reportEntry(wire.WatchWritten, n, x.name, dir)
+		return s.reportEntry(wire.WatchWritten, n, x.name, dir)
 	case x.mask&unix.IN_ATTRIB != 0:
-		if err := l.reportEntry(wire.WatchAttributes, n, x.name, dir); err != nil {
+		if err := s.reportEntry(wire.WatchAttributes, n, x.name, dir); err != nil {
 			return err
 		}
 		if c := n.children[x.name]; dir && c != nil && c.wd < 0 { // an unwatched directory may have become readable
-			return l.watchUnwatchedDirs(c)
+			return s.watchUnwatchedDirs(c)
 		}
 	}
 
 	return nil
 }
 
-func (l *inotifyScan) reportEntry(event string, n *dirNode, name string, dir bool) error {
-	if n == l.root && !l.target.includesTopLevel(name) {
+func (s *inotifyScan) reportEntry(event string, n *dirNode, name string, dir bool) error {
+	if n == s.root && !s.target.includesTopLevel(name) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: event, Path: wire.Bytes(n.entryPath(name)), IsDirectory: dir})
+	return s.report(wire.WatchEvent{Event: event, Path: wire.Bytes(n.entryPath(name)), IsDirectory: dir})
 }
 
 // handleAdded reports a new entry of a directory, unless a listing has already reported it (`known`). In
 // a recursive watch, it also watches a new directory.
-func (l *inotifyScan) handleAdded(n *dirNode, name string, dir, known bool) error {
+func (s *inotifyScan) handleAdded(n *dirNode, name string, dir, known bool) error {
 	c := n.children[name]
 	switch {
 	case c != nil && c.wd >= 0 && dir:
 		// The name now belongs to a new directory, but inotify never reported the removal of the old one.
 		return overflowError{wire.OverflowChanged}
 	case c != nil && !dir:
-		l.unwatchSubtree(c)
+		s.unwatchSubtree(c)
 	}
 
 	if !known {
-		if err := l.reportEntry(wire.WatchCreated, n, name, dir); err != nil {
+		if err := s.reportEntry(wire.WatchCreated, n, name, dir); err != nil {
 			return err
 		}
 	}
 
-	if !dir || !l.target.recursive() {
+	if !dir || !s.target.recursive() {
 		return nil
 	}
 
 	if c = n.children[name]; c == nil {
 		c = n.addChild(name)
-		l.unwatchedCount++
+		s.unwatchedCount++
 	}
 
-	return l.watchUnwatchedDirs(c)
+	return s.watchUnwatchedDirs(c)
 }
 
 // handleRemoved reports an entry that is gone, and removes it from the tree.
-func (l *inotifyScan) handleRemoved(n *dirNode, name string, dir bool) error {
+func (s *inotifyScan) handleRemoved(n *dirNode, name string, dir bool) error {
 	n.takeListedName(name, 0)
 	if c := n.children[name]; c != nil && dir {
-		l.unwatchSubtree(c)
+		s.unwatchSubtree(c)
 	}
-	return l.reportEntry(wire.WatchRemoved, n, name, dir)
+	return s.reportEntry(wire.WatchRemoved, n, name, dir)
 }
 
 // handleMovedFrom handles the first half of a rename (IN_MOVED_FROM). If another entry was moved to this name just
 // before, one system call may have exchanged the two entries. In that case, both names still exist.
-func (l *inotifyScan) handleMovedFrom(ctx context.Context, n *dirNode, x inotifyNotice, movedIn movedInEntry) error {
+func (s *inotifyScan) handleMovedFrom(ctx context.Context, n *dirNode, x inotifyNotice, movedIn movedInEntry) error {
 	dir := x.mask&unix.IN_ISDIR != 0
-	to, paired := l.awaitMovedTo(ctx, x.cookie)
-	target := l.byWd[to.wd]
+	to, paired := s.awaitMovedTo(ctx, x.cookie)
+	target := s.byWd[to.wd]
 	paired = paired && target != nil
 	var there, thereDir bool
 
@@ -189,7 +189,7 @@ func (l *inotifyScan) handleMovedFrom(ctx context.Context, n *dirNode, x inotify
 		return overflowError{wire.OverflowChanged}
 	default:
 		var err error
-		there, thereDir, err = l.entryExists(n, x.name)
+		there, thereDir, err = s.entryExists(n, x.name)
 		reappeared := paired && !back && there
 		involvesDir := dir || thereDir
 		if err != nil || (reappeared && involvesDir) {
@@ -200,32 +200,32 @@ func (l *inotifyScan) handleMovedFrom(ctx context.Context, n *dirNode, x inotify
 	var err error
 	if paired {
 		target.lastMovedIn = movedInEntry{to.name, dir, dirEntryKey{n.wd, x.name}}
-		err = l.handleRenamed(n, x.name, target, to.name, dir)
+		err = s.handleRenamed(n, x.name, target, to.name, dir)
 	} else {
-		err = l.handleRemoved(n, x.name, dir)
+		err = s.handleRemoved(n, x.name, dir)
 	}
 	if err != nil || !there {
 		return err
 	}
 
-	return l.handleAdded(n, x.name, thereDir, false)
+	return s.handleAdded(n, x.name, thereDir, false)
 }
 
 // awaitMovedTo waits for the IN_MOVED_TO event that completes the rename with the given cookie.
-func (l *inotifyScan) awaitMovedTo(ctx context.Context, cookie uint32) (inotifyNotice, bool) {
+func (s *inotifyScan) awaitMovedTo(ctx context.Context, cookie uint32) (inotifyNotice, bool) {
 	deadline := time.NewTimer(movedToTimeout)
 	defer deadline.Stop()
 
 	for over := false; ; {
-		if _, err := l.queue.drainKernelQueue(); err != nil {
+		if _, err := s.queue.drainKernelQueue(); err != nil {
 			return inotifyNotice{}, false // queue.next() returns this error later, which ends the scan
 		}
-		if to, ok := l.queue.takeMovedTo(cookie); ok || over {
+		if to, ok := s.queue.takeMovedTo(cookie); ok || over {
 			return to, ok
 		}
 
 		select {
-		case <-l.queue.arrived:
+		case <-s.queue.arrived:
 		case <-ctx.Done():
 			over = true
 		case <-deadline.C:
@@ -235,7 +235,7 @@ func (l *inotifyScan) awaitMovedTo(ctx context.Context, cookie uint32) (inotifyN
 }
 
 // handleRenamed reports an entry that was moved within the tree, and moves its node.
-func (l *inotifyScan) handleRenamed(n *dirNode, name string, to *dirNode, toName string, dir bool) error {
+func (s *inotifyScan) handleRenamed(n *dirNode, name string, to *dirNode, toName string, dir bool) error {
 	n.takeListedName(name, 0)
 	to.takeListedName(toName, 0)
 	c, there := n.children[name], to.children[toName]
@@ -243,33 +243,33 @@ func (l *inotifyScan) handleRenamed(n *dirNode, name string, to *dirNode, toName
 	case there != nil && there.wd >= 0 && dir: // two directories were exchanged
 		return overflowError{wire.OverflowChanged}
 	case there != nil:
-		l.unwatchSubtree(there)
+		s.unwatchSubtree(there)
 	case c != nil && !dir:
-		l.unwatchSubtree(c)
+		s.unwatchSubtree(c)
 	}
 
-	seen, seenTo := n != l.root || l.target.includesTopLevel(name), to != l.root || l.target.includesTopLevel(toName)
+	seen, seenTo := n != s.root || s.target.includesTopLevel(name), to != s.root || s.target.includesTopLevel(toName)
 	var err error
 	switch {
 	case seen && seenTo:
-		err = l.report(wire.WatchEvent{Event: wire.WatchRenamed,
+		err = s.report(wire.WatchEvent{Event: wire.WatchRenamed,
 			FromPath: wire.Bytes(n.entryPath(name)), Path: wire.Bytes(to.entryPath(toName)), IsDirectory: dir})
 	case seen:
-		err = l.reportEntry(wire.WatchRemoved, n, name, dir)
+		err = s.reportEntry(wire.WatchRemoved, n, name, dir)
 	case seenTo:
-		err = l.reportEntry(wire.WatchCreated, to, toName, dir)
+		err = s.reportEntry(wire.WatchCreated, to, toName, dir)
 	}
 	if err != nil {
 		return err
 	}
 
-	if !dir || !l.target.recursive() {
+	if !dir || !s.target.recursive() {
 		return nil
 	}
 
 	if c == nil {
 		c = to.addChild(toName)
-		l.unwatchedCount++
+		s.unwatchedCount++
 	} else {
 		delete(n.children, name)
 		c.parent, c.name = to, toName
@@ -279,12 +279,12 @@ func (l *inotifyScan) handleRenamed(n *dirNode, name string, to *dirNode, toName
 		to.children[toName] = c
 	}
 
-	return l.watchUnwatchedDirs(c)
+	return s.watchUnwatchedDirs(c)
 }
 
 // entryExists reports whether the name exists now, and whether it is a directory.
-func (l *inotifyScan) entryExists(n *dirNode, name string) (there, dir bool, err error) {
-	fd, err := l.openVerifiedDir(n)
+func (s *inotifyScan) entryExists(n *dirNode, name string) (there, dir bool, err error) {
+	fd, err := s.openVerifiedDir(n)
 	if err != nil {
 		return false, false, err
 	}

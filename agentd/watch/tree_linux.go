@@ -101,9 +101,9 @@ type inotifyScan struct {
 }
 
 // testHook calls the test's hook, which can change the tree at this point.
-func (l *inotifyScan) testHook(step string) {
-	if l.target.testHook != nil {
-		l.target.testHook(step)
+func (s *inotifyScan) testHook(step string) {
+	if s.target.testHook != nil {
+		s.target.testHook(step)
 	}
 }
 
@@ -139,16 +139,16 @@ func addWatch(inotify, fd int) (int, error) {
 	return unix.InotifyAddWatch(inotify, fmt.Sprintf("/proc/self/fd/%d", fd), inotifyMask)
 }
 
-func (l *inotifyScan) close() {
-	l.closeCachedDir()
-	l.queue.close()
+func (s *inotifyScan) close() {
+	s.closeCachedDir()
+	s.queue.close()
 }
 
-func (l *inotifyScan) closeCachedDir() {
-	if l.cachedDirFd >= 0 {
-		unix.Close(l.cachedDirFd)
+func (s *inotifyScan) closeCachedDir() {
+	if s.cachedDirFd >= 0 {
+		unix.Close(s.cachedDirFd)
 	}
-	l.cachedDir, l.cachedDirFd = nil, -1
+	s.cachedDir, s.cachedDirFd = nil, -1
 }
 
 // errMoving means that a directory may have been moved away from its path in the tree. A notice that is in
@@ -157,18 +157,18 @@ var errMoving = errors.New("the directory is being moved")
 
 // openVerifiedDir opens a directory of the tree. It follows no symlinks. It checks that each directory along the path has
 // the device and inode number recorded in its node.
-func (l *inotifyScan) openVerifiedDir(n *dirNode) (int, error) {
-	if n == l.cachedDir {
-		return l.cachedDirFd, nil
+func (s *inotifyScan) openVerifiedDir(n *dirNode) (int, error) {
+	if n == s.cachedDir {
+		return s.cachedDirFd, nil
 	}
 
-	l.closeCachedDir()
+	s.closeCachedDir()
 	var steps []*dirNode
 	for x := n; x.parent != nil; x = x.parent {
 		steps = append(steps, x)
 	}
 
-	fd, err := unix.Openat(l.rootFd, ".", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Openat(s.rootFd, ".", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, err
 	}
@@ -187,29 +187,29 @@ func (l *inotifyScan) openVerifiedDir(n *dirNode) (int, error) {
 		}
 	}
 
-	l.cachedDir, l.cachedDirFd = n, fd
+	s.cachedDir, s.cachedDirFd = n, fd
 	return fd, nil
 }
 
 // watchAndList watches a directory, lists it, and adds nodes for its subdirectories. If the directory is
 // being moved, watchAndList does nothing, because a later notice reports the new path.
-func (l *inotifyScan) watchAndList(n *dirNode) error {
-	fd, err := l.openAndWatch(n)
+func (s *inotifyScan) watchAndList(n *dirNode) error {
+	fd, err := s.openAndWatch(n)
 	if err != nil {
-		return l.handleWatchError(n, err)
+		return s.handleWatchError(n, err)
 	}
 	defer unix.Close(fd)
-	l.testHook("list")
-	return l.reportEntries(n, fd)
+	s.testHook("list")
+	return s.reportEntries(n, fd)
 }
 
 // openAndWatch opens a directory and watches it, if it is still at its path in the tree.
-func (l *inotifyScan) openAndWatch(n *dirNode) (int, error) {
+func (s *inotifyScan) openAndWatch(n *dirNode) (int, error) {
 	if n.parent.wd < 0 {
 		return -1, errMoving
 	}
 
-	at, err := l.openVerifiedDir(n.parent)
+	at, err := s.openVerifiedDir(n.parent)
 	if err != nil {
 		return -1, err
 	}
@@ -219,25 +219,25 @@ func (l *inotifyScan) openAndWatch(n *dirNode) (int, error) {
 		return -1, err
 	}
 
-	l.testHook("watch")
+	s.testHook("watch")
 	var st unix.Stat_t
 	wd := -1
 	if err = unix.Fstat(fd, &st); err == nil {
-		wd, err = addWatch(l.queue.fd, fd)
+		wd, err = addWatch(s.queue.fd, fd)
 	}
 	if err == nil {
-		l.testHook("drain")
-		owner := l.byWd[wd]
-		_, err = l.queue.drainKernelQueue()
+		s.testHook("drain")
+		owner := s.byWd[wd]
+		_, err = s.queue.drainKernelQueue()
 		switch {
 		case err != nil:
-		case l.queue.hasQueuedDirChange(n.parent.wd, n.name):
+		case s.queue.hasQueuedDirChange(n.parent.wd, n.name):
 			if owner == nil {
-				unix.InotifyRmWatch(l.queue.fd, uint32(wd))
+				unix.InotifyRmWatch(s.queue.fd, uint32(wd))
 			}
 			err = errMoving
 		case owner != nil:
-			err = l.disownWatchIfMoved(owner)
+			err = s.disownWatchIfMoved(owner)
 		}
 	}
 	if err != nil {
@@ -246,8 +246,8 @@ func (l *inotifyScan) openAndWatch(n *dirNode) (int, error) {
 	}
 
 	n.wd, n.dev, n.ino = wd, uint64(st.Dev), st.Ino
-	l.byWd[wd] = n
-	l.unwatchedCount--
+	s.byWd[wd] = n
+	s.unwatchedCount--
 	n.reportedUnwatchable = false
 	return fd, nil
 }
@@ -259,22 +259,22 @@ var errTwoPaths = errors.New("the directory is already watched under another pat
 // stale, the directory was moved and the notice is still queued. disownWatchIfMoved then marks `owner` as unwatched, so that
 // the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and disownWatchIfMoved
 // returns errTwoPaths.
-func (l *inotifyScan) disownWatchIfMoved(owner *dirNode) error {
-	if owner == l.cachedDir {
-		l.closeCachedDir()
+func (s *inotifyScan) disownWatchIfMoved(owner *dirNode) error {
+	if owner == s.cachedDir {
+		s.closeCachedDir()
 	}
-	if _, err := l.openVerifiedDir(owner); err == nil {
+	if _, err := s.openVerifiedDir(owner); err == nil {
 		return errTwoPaths
 	}
-	delete(l.byWd, owner.wd)
+	delete(s.byWd, owner.wd)
 	owner.wd = -1
-	l.unwatchedCount++
+	s.unwatchedCount++
 	return nil
 }
 
 // handleWatchError handles a failure to watch a directory. A moved or deleted directory is ignored. A directory that is
 // unreadable or has two paths is reported to the client once. Any other error is returned and ends the scan.
-func (l *inotifyScan) handleWatchError(n *dirNode, err error) error {
+func (s *inotifyScan) handleWatchError(n *dirNode, err error) error {
 	var reason string
 	switch {
 	case errors.Is(err, errMoving), errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.ELOOP), errors.Is(err, unix.ESTALE):
@@ -286,7 +286,7 @@ func (l *inotifyScan) handleWatchError(n *dirNode, err error) error {
 	case errors.As(err, new(overflowError)):
 		return err
 	default:
-		return watchError(err, l.target.Path+"/"+n.relativePath())
+		return watchError(err, s.target.Path+"/"+n.relativePath())
 	}
 
 	if n.reportedUnwatchable {
@@ -294,17 +294,17 @@ func (l *inotifyScan) handleWatchError(n *dirNode, err error) error {
 	}
 
 	n.reportedUnwatchable = true
-	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.relativePath()), IsDirectory: true, Reason: reason})
+	return s.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.relativePath()), IsDirectory: true, Reason: reason})
 }
 
 // maxListed limits how many names from one directory listing are kept in dirNode.listedNames.
 const maxListed = 1 << 16
 
 // reportEntries reports the entries of a directory that is already watched.
-func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
+func (s *inotifyScan) reportEntries(n *dirNode, fd int) error {
 	var names []string
 	for {
-		size, err := unix.ReadDirent(fd, l.direntBuf)
+		size, err := unix.ReadDirent(fd, s.direntBuf)
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -313,10 +313,10 @@ func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 			break
 		}
 		if err != nil {
-			return watchError(err, l.target.Path+"/"+n.relativePath())
+			return watchError(err, s.target.Path+"/"+n.relativePath())
 		}
 
-		for b := l.direntBuf[:size]; len(b) > 0; {
+		for b := s.direntBuf[:size]; len(b) > 0; {
 			var e entry
 			if e, b = parseEntry(b); e.name == "" || e.name == "." || e.name == ".." {
 				continue
@@ -330,7 +330,7 @@ func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 				e.isDir = st.Mode&unix.S_IFMT == unix.S_IFDIR
 			}
 
-			if err := l.handleListedEntry(n, e); err != nil {
+			if err := s.handleListedEntry(n, e); err != nil {
 				return err
 			}
 			if len(names) < maxListed {
@@ -339,11 +339,11 @@ func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 		}
 	}
 
-	if _, err := l.queue.drainKernelQueue(); err != nil {
+	if _, err := s.queue.drainKernelQueue(); err != nil {
 		return err
 	}
-	n.listedUntilSeq = l.queue.lastQueuedSeq()
-	if n.listedUntilSeq == 0 || l.listsSilently() {
+	n.listedUntilSeq = s.queue.lastQueuedSeq()
+	if n.listedUntilSeq == 0 || s.listsSilently() {
 		return nil
 	}
 
@@ -356,21 +356,21 @@ func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 }
 
 // listsSilently reports whether this is the initial scan, and the client did not ask for existing entries.
-func (l *inotifyScan) listsSilently() bool {
-	return l.listedEventType == wire.WatchExists && !l.target.ReportExisting
+func (s *inotifyScan) listsSilently() bool {
+	return s.listedEventType == wire.WatchExists && !s.target.ReportExisting
 }
 
 // handleListedEntry emits an event for a directory entry. In a recursive watch, it also adds subdirectories to the tree.
-func (l *inotifyScan) handleListedEntry(n *dirNode, e entry) error {
-	if e.isDir && l.target.recursive() && n.children[e.name] == nil {
+func (s *inotifyScan) handleListedEntry(n *dirNode, e entry) error {
+	if e.isDir && s.target.recursive() && n.children[e.name] == nil {
 		n.addChild(e.name)
-		l.unwatchedCount++
+		s.unwatchedCount++
 	}
-	isExcluded := n == l.root && !l.target.includesTopLevel(e.name)
-	if l.listsSilently() || isExcluded {
+	isExcluded := n == s.root && !s.target.includesTopLevel(e.name)
+	if s.listsSilently() || isExcluded {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: l.listedEventType, Path: wire.Bytes(n.entryPath(e.name)), IsDirectory: e.isDir})
+	return s.report(wire.WatchEvent{Event: s.listedEventType, Path: wire.Bytes(n.entryPath(e.name)), IsDirectory: e.isDir})
 }
 
 // entry is a directory entry, as returned by getdents64(2).
@@ -393,8 +393,8 @@ func parseEntry(b []byte) (entry, []byte) {
 }
 
 // watchUnwatchedDirs watches n and all directories below it, unless they are watched already.
-func (l *inotifyScan) watchUnwatchedDirs(n *dirNode) error {
-	if l.unwatchedCount == 0 {
+func (s *inotifyScan) watchUnwatchedDirs(n *dirNode) error {
+	if s.unwatchedCount == 0 {
 		return nil
 	}
 
@@ -402,7 +402,7 @@ func (l *inotifyScan) watchUnwatchedDirs(n *dirNode) error {
 		x := todo[0]
 		todo = todo[1:]
 		if x.wd < 0 {
-			if err := l.watchAndList(x); err != nil {
+			if err := s.watchAndList(x); err != nil {
 				return err
 			}
 		}
@@ -415,20 +415,20 @@ func (l *inotifyScan) watchUnwatchedDirs(n *dirNode) error {
 }
 
 // unwatchSubtree removes a directory and everything below it from the tree.
-func (l *inotifyScan) unwatchSubtree(n *dirNode) {
-	if n == l.cachedDir {
-		l.closeCachedDir()
+func (s *inotifyScan) unwatchSubtree(n *dirNode) {
+	if n == s.cachedDir {
+		s.closeCachedDir()
 	}
 
 	if n.wd >= 0 {
-		delete(l.byWd, n.wd)
-		unix.InotifyRmWatch(l.queue.fd, uint32(n.wd)) // the call fails if the watch has already ended
+		delete(s.byWd, n.wd)
+		unix.InotifyRmWatch(s.queue.fd, uint32(n.wd)) // the call fails if the watch has already ended
 	} else {
-		l.unwatchedCount--
+		s.unwatchedCount--
 	}
 
 	for _, c := range n.children {
-		l.unwatchSubtree(c)
+		s.unwatchSubtree(c)
 	}
 
 	if n.parent != nil && n.parent.children[n.name] == n {

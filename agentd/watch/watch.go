@@ -299,25 +299,25 @@ type reporter struct {
 }
 
 // checkPathAndReport is like report, but fails if the change has happened in a directory that has lost its path.
-func (t *reporter) checkPathAndReport(ev wire.WatchEvent) error {
-	if t.sentReady {
-		if err := t.target.checkPathUnchanged(); err != nil {
+func (r *reporter) checkPathAndReport(ev wire.WatchEvent) error {
+	if r.sentReady {
+		if err := r.target.checkPathUnchanged(); err != nil {
 			return err
 		}
 	}
-	return t.report(ev)
+	return r.report(ev)
 }
 
-func (t *reporter) report(ev wire.WatchEvent) error {
-	waited, err := t.events.append(t.ctx, ev)
-	t.blockedBySlowReader = t.blockedBySlowReader || waited
+func (r *reporter) report(ev wire.WatchEvent) error {
+	waited, err := r.events.append(r.ctx, ev)
+	r.blockedBySlowReader = r.blockedBySlowReader || waited
 	return err
 }
 
 // reportReady tells the client that it will get all changes from now on.
-func (t *reporter) reportReady() error {
-	t.sentReady = true
-	return t.report(wire.WatchEvent{Event: wire.WatchReady, WatchedRoot: wire.Bytes(t.target.Path)})
+func (r *reporter) reportReady() error {
+	r.sentReady = true
+	return r.report(wire.WatchEvent{Event: wire.WatchReady, WatchedRoot: wire.Bytes(r.target.Path)})
 }
 
 // includesTopLevel reports whether the watch covers the top-level entry with the given name.

@@ -9,18 +9,18 @@ import (
 // durationValue is the value of a Duration flag.
 type durationValue struct{ d time.Duration }
 
-func (s *durationValue) Set(v string) error {
+func (dv *durationValue) Set(v string) error {
 	d, err := parseduration.Parse(v)
 	if err != nil {
 		return err
 	}
-	s.d = d
+	dv.d = d
 	return nil
 }
 
-func (s *durationValue) String() string {
-	if s.d == 0 {
+func (dv *durationValue) String() string {
+	if dv.d == 0 {
 		return ""
 	}
-	return s.d.String()
+	return dv.d.String()
 }

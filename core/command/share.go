@@ -12,16 +12,16 @@ type CountOrPercent struct {
 	IsPercent bool
 }
 
-// Of returns the number that s stands for. A percentage is rounded down, but to at least 1.
-func (s CountOrPercent) Of(total int) int {
-	if !s.IsPercent {
-		return s.N
+// Of returns the number that p stands for. A percentage is rounded down, but to at least 1.
+func (p CountOrPercent) Of(total int) int {
+	if !p.IsPercent {
+		return p.N
 	}
-	return max(1, total*s.N/100)
+	return max(1, total*p.N/100)
 }
 
 // Set parses a whole number, or a percentage from 1% to 100%.
-func (s *CountOrPercent) Set(v string) error {
+func (p *CountOrPercent) Set(v string) error {
 	digits, percent := strings.CutSuffix(v, "%")
 	base := 0 // as for an Int flag
 	if percent {
@@ -32,14 +32,14 @@ func (s *CountOrPercent) Set(v string) error {
 	if err != nil || isBadPercentage {
 		return fmt.Errorf("%q is neither a whole number nor a percentage from 1%% to 100%%", v)
 	}
-	*s = CountOrPercent{int(n), percent}
+	*p = CountOrPercent{int(n), percent}
 	return nil
 }
 
 // String returns "" for the zero value.
-func (s *CountOrPercent) String() string {
-	if s.IsPercent {
-		return strconv.Itoa(s.N) + "%"
+func (p *CountOrPercent) String() string {
+	if p.IsPercent {
+		return strconv.Itoa(p.N) + "%"
 	}
-	return formatNonZero(int64(s.N))
+	return formatNonZero(int64(p.N))
 }

@@ -85,16 +85,16 @@ type stringsValue struct {
 	keepSpace bool
 }
 
-func (l *stringsValue) Set(value string) error {
-	if !l.keepSpace {
+func (v *stringsValue) Set(value string) error {
+	if !v.keepSpace {
 		value = strings.TrimSpace(value)
 	}
-	l.values = append(l.values, value)
+	v.values = append(v.values, value)
 	return nil
 }
 
-func (l *stringsValue) String() string { return strings.Join(l.values, " ") }
-func (l *stringsValue) Get() any       { return l.values }
+func (v *stringsValue) String() string { return strings.Join(v.values, " ") }
+func (v *stringsValue) Get() any       { return v.values }
 
 // FlagSource says where the value of a flag comes from.
 type FlagSource int

@@ -34,7 +34,7 @@ type ShelfArchive struct {
 // Format implements fmt.Formatter, so that the key cannot be printed by mistake.
 func (ShelfArchive) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[files]") }
 
-func (k *ShelfArchive) objectName(number int) string { return fmt.Sprint(k.Prefix, number) }
+func (a *ShelfArchive) objectName(number int) string { return fmt.Sprint(a.Prefix, number) }
 
 // UploadArchive uploads an archive to a shelf. After an error, the result names the objects that may have arrived.
 func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, prefix string, archive io.Reader) (*ShelfArchive, error) {
@@ -53,13 +53,13 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 }
 
 // UploadIndex uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
-func (k *ShelfArchive) UploadIndex(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*ShelfPatch) (*wire.OrderFiles, error) {
-	key, err := ParseAgeKey(secret.FromString(k.DecryptionKey))
+func (a *ShelfArchive) UploadIndex(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*ShelfPatch) (*wire.OrderFiles, error) {
+	key, err := ParseAgeKey(secret.FromString(a.DecryptionKey))
 	if err != nil {
 		return nil, err
 	}
 
-	offer, err := k.newOffer(shelf, reservation)
+	offer, err := a.newOffer(shelf, reservation)
 	if err != nil {
 		return nil, err
 	}
@@ -73,38 +73,38 @@ func (k *ShelfArchive) UploadIndex(ctx context.Context, shelf Shelf, reservation
 		last.BaseSHA256 = patch.BaseSHA256
 	}
 
-	return uploadNewIndex(ctx, reservation, route, k.OrderFiles, key, offer.encodeIndex())
+	return uploadNewIndex(ctx, reservation, route, a.OrderFiles, key, offer.encodeIndex())
 }
 
-func (k *ShelfArchive) newOffer(shelf Shelf, reservation Reservation) (*ArchiveOffer, error) {
+func (a *ShelfArchive) newOffer(shelf Shelf, reservation Reservation) (*ArchiveOffer, error) {
 	var lines strings.Builder
-	for number, mac := range k.ObjectMACs {
-		objectURL, err := shelf.ObjectURL(reservation, k.objectName(number))
+	for number, mac := range a.ObjectMACs {
+		objectURL, err := shelf.ObjectURL(reservation, a.objectName(number))
 		if err != nil {
 			return nil, err
 		}
 		fmt.Fprintf(&lines, "%s %s\n", mac, objectURL)
 	}
-	return &ArchiveOffer{Files: k.OrderFiles, ObjectLines: lines.String()}, nil
+	return &ArchiveOffer{Files: a.OrderFiles, ObjectLines: lines.String()}, nil
 }
 
 // Open returns the archive. The reader verifies each object, and at the end the digest that machines trust for a patch.
-func (k *ShelfArchive) Open(ctx context.Context, shelf Shelf) io.Reader {
-	return &pieceReader{archive: k, archiveHash: sha256.New(), fetch: func(number int) ([]byte, error) {
-		key, err := ParseAgeKey(secret.FromString(k.DecryptionKey))
+func (a *ShelfArchive) Open(ctx context.Context, shelf Shelf) io.Reader {
+	return &pieceReader{archive: a, archiveHash: sha256.New(), fetch: func(number int) ([]byte, error) {
+		key, err := ParseAgeKey(secret.FromString(a.DecryptionKey))
 		if err != nil {
 			return nil, err
 		}
 
-		data, err := shelf.Get(ctx, k.objectName(number))
+		data, err := shelf.Get(ctx, a.objectName(number))
 		if err != nil {
 			return nil, err
 		}
-		if trailingMACHex(data) != k.ObjectMACs[number] {
+		if trailingMACHex(data) != a.ObjectMACs[number] {
 			return nil, ErrWrongFiles
 		}
 
-		piece, _, err := Object{filesSlot(&k.OrderFiles), StreamFiles, number}.Open(key, data)
+		piece, _, err := Object{filesSlot(&a.OrderFiles), StreamFiles, number}.Open(key, data)
 		return piece, err
 	}}
 }

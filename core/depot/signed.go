@@ -51,11 +51,11 @@ type signatureCapture struct {
 }
 
 // Unwrap implements age.Identity.
-func (r *signatureCapture) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+func (c *signatureCapture) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	for _, stanza := range stanzas {
 		if stanza.Type == signatureType {
-			r.signature = stanza.Body
+			c.signature = stanza.Body
 		}
 	}
-	return r.Identity.Unwrap(stanzas)
+	return c.Identity.Unwrap(stanzas)
 }

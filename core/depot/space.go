@@ -39,11 +39,11 @@ type KeyQuotaUsage struct {
 }
 
 // UsageWithDiskLimit returns the share with the limit that applies to files. Output may exceed it.
-func (s KeyQuotaUsage) UsageWithDiskLimit() SpaceUsage {
-	if s.DiskLimitBytes > 0 {
-		s.LimitBytes = s.DiskLimitBytes
+func (u KeyQuotaUsage) UsageWithDiskLimit() SpaceUsage {
+	if u.DiskLimitBytes > 0 {
+		u.LimitBytes = u.DiskLimitBytes
 	}
-	return s.SpaceUsage
+	return u.SpaceUsage
 }
 
 // SpaceUsage is the whole depot, or a share of it.

@@ -34,7 +34,7 @@ const (
 )
 
 // SendArchive uploads the archive. If the connection is lost, it reconnects and resumes the upload.
-func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error) {
+func (s *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error) {
 	f, done, err := art.OpenArchive()
 	if err != nil {
 		return "", err
@@ -43,27 +43,27 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 
 	to := steps.IncomingArchivePath(data, art)
 	size := art.Manifest.Archive.Size
-	holder, lockErr := c.RunForOutput(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
+	holder, lockErr := s.RunForOutput(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
 
-	how, err = c.upload(ctx, to, f, size)
+	how, err = s.upload(ctx, to, f, size)
 	if lockErr != nil { // without the lock, nothing shows that resuming is safe; a PluginTryout has no lock file
 		return how, err
 	}
 
 	var best int64
 	stalls := 0
-	for n := 2; err != nil && ctx.Err() == nil && !c.PingOrClose(aliveTimeout); n++ {
+	for n := 2; err != nil && ctx.Err() == nil && !s.PingOrClose(aliveTimeout); n++ {
 		if stalls == maxStalls {
 			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress after %d attempts on new connections: %w", maxStalls, err)
 		}
 
-		c.env.Progressf("upload: connection lost; reconnecting")
-		if holder, err = c.reconnectAndRelock(ctx, data, holder); err != nil {
+		s.env.Progressf("upload: connection lost; reconnecting")
+		if holder, err = s.reconnectAndRelock(ctx, data, holder); err != nil {
 			return "", fmt.Errorf("cannot resume the upload after the connection was lost: %w", err)
 		}
 
 		var kept int64
-		kept, err = c.uploadMissingBlocks(ctx, to, f)
+		kept, err = s.uploadMissingBlocks(ctx, to, f)
 		stalls++
 		if kept > best {
 			best = kept
@@ -81,9 +81,9 @@ type progressWriter struct {
 	report     func(sent, size int64)
 }
 
-func (m *progressWriter) Write(p []byte) (int, error) {
-	m.sent += int64(len(p))
-	m.report(m.sent, m.size)
+func (w *progressWriter) Write(p []byte) (int, error) {
+	w.sent += int64(len(p))
+	w.report(w.sent, w.size)
 	return len(p), nil
 }
 
@@ -99,11 +99,11 @@ cat "$1/install.lock"`
 
 // reconnectAndRelock replaces the SSH connection, and takes over the lock of the old one. `holder` is the expected content
 // of the lock file, and the result is the new content.
-func (c *ownedSSH) reconnectAndRelock(ctx context.Context, data string, holder []byte) ([]byte, error) {
-	c.Close()
+func (s *ownedSSH) reconnectAndRelock(ctx context.Context, data string, holder []byte) ([]byte, error) {
+	s.Close()
 	end := time.Now().Add(redialTimeout)
 	for {
-		err := c.dial(ctx, nil)
+		err := s.dial(ctx, nil)
 		if err == nil {
 			break
 		}
@@ -120,7 +120,7 @@ func (c *ownedSSH) reconnectAndRelock(ctx context.Context, data string, holder [
 	}
 
 	// Run refuses a host whose key is not pinned (R2).
-	res, err := c.Run(ctx, hostshell.Script{Args: []string{data, strings.TrimSpace(string(holder))}, Body: relockScript})
+	res, err := s.Run(ctx, hostshell.Script{Args: []string{data, strings.TrimSpace(string(holder))}, Body: relockScript})
 	if err != nil {
 		return nil, err
 	}
@@ -134,8 +134,8 @@ const fillGapScript = `said=$(dd of="$1" bs="$2" seek="$3" conv=notrunc 2>&1) ||
 
 // uploadMissingBlocks sends what a partial upload lacks. It returns the number of bytes that were already there, even if
 // it then fails to send the remaining bytes.
-func (c *ownedSSH) uploadMissingBlocks(ctx context.Context, partial string, f *io.SectionReader) (kept int64, err error) {
-	gaps, err := c.keepMatchingBlocks(ctx, partial, f)
+func (s *ownedSSH) uploadMissingBlocks(ctx context.Context, partial string, f *io.SectionReader) (kept int64, err error) {
+	gaps, err := s.keepMatchingBlocks(ctx, partial, f)
 	if err != nil {
 		return 0, err
 	}
@@ -145,9 +145,9 @@ func (c *ownedSSH) uploadMissingBlocks(ctx context.Context, partial string, f *i
 		kept -= g.length
 	}
 
-	progress := &progressWriter{kept, f.Size(), c.env.OnUploadProgress}
+	progress := &progressWriter{kept, f.Size(), s.env.OnUploadProgress}
 	for _, g := range gaps {
-		_, err := c.RunForOutput(ctx, hostshell.Script{
+		_, err := s.RunForOutput(ctx, hostshell.Script{
 			Body:      fillGapScript,
 			Args:      []string{partial, strconv.Itoa(resumeBlock), strconv.FormatInt(g.offset/resumeBlock, 10)},
 			Stdin:     io.TeeReader(io.NewSectionReader(f, g.offset, g.length), progress),
@@ -185,7 +185,7 @@ done
 mv -f "$kept" "$1"`
 
 // keepMatchingBlocks reduces the partial upload to the blocks that match the archive, and returns what is missing.
-func (c *ownedSSH) keepMatchingBlocks(ctx context.Context, partial string, f *io.SectionReader) ([]missingRange, error) {
+func (s *ownedSSH) keepMatchingBlocks(ctx context.Context, partial string, f *io.SectionReader) ([]missingRange, error) {
 	const maxBlocks = 1000 // keeps the list of hashes within the size limit for script input
 	var sums []byte
 	blocks := min(f.Size()/resumeBlock, maxBlocks)
@@ -197,7 +197,7 @@ func (c *ownedSSH) keepMatchingBlocks(ctx context.Context, partial string, f *io
 		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
 	}
 
-	out, err := c.RunForOutput(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, InlineStdin: sums, Body: keepBlocksScript})
+	out, err := s.RunForOutput(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, InlineStdin: sums, Body: keepBlocksScript})
 	if err != nil {
 		return nil, err
 	}

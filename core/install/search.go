@@ -37,19 +37,19 @@ func (e *Env) newInstallationFinder(ctx context.Context, conn sshConnection, lin
 }
 
 // linkedDataDirs returns the data directory of the wanted machine, or else those of all links to this SSH destination.
-func (s *installationFinder) linkedDataDirs() ([]string, error) {
-	if s.wantedLink.DataDir != "" || s.env.Links == nil {
-		return []string{s.wantedLink.DataDir}, nil
+func (f *installationFinder) linkedDataDirs() ([]string, error) {
+	if f.wantedLink.DataDir != "" || f.env.Links == nil {
+		return []string{f.wantedLink.DataDir}, nil
 	}
 
-	links, err := s.env.Links.All()
+	links, err := f.env.Links.All()
 	if err != nil {
 		return nil, err
 	}
 
 	var dirs []string
 	for _, l := range links {
-		if linkHasDestination(l, s.conn.Destination()) && l.Account == s.facts.User {
+		if linkHasDestination(l, f.conn.Destination()) && l.Account == f.facts.User {
 			dirs = append(dirs, l.DataDir)
 		}
 	}
@@ -61,41 +61,41 @@ func (s *installationFinder) linkedDataDirs() ([]string, error) {
 const codeNotInstalled = "not_installed"
 
 // findExisting returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
-func (s *installationFinder) findExisting(ctx context.Context, onlyScope string) (*steps.Installation, error) {
-	if s.conn.currentConn().UsesSudo() {
+func (f *installationFinder) findExisting(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+	if f.conn.currentConn().UsesSudo() {
 		onlyScope = agentpath.ScopeSystem
 	}
 
-	scope, err := findScope(ctx, s.conn.currentConn(), s.locations.DirsByScope, s.wantedLink, onlyScope)
+	scope, err := findScope(ctx, f.conn.currentConn(), f.locations.DirsByScope, f.wantedLink, onlyScope)
 	if err != nil {
 		return nil, err
 	}
 	if scope == "" {
-		return nil, fault.New(fault.NotFound, codeNotInstalled, "no agent is installed at %s for this account", s.conn.currentConn().Config).
-			WithHint("%s", s.conn.Destination().FleetCommandLine("install"))
+		return nil, fault.New(fault.NotFound, codeNotInstalled, "no agent is installed at %s for this account", f.conn.currentConn().Config).
+			WithHint("%s", f.conn.Destination().FleetCommandLine("install"))
 	}
 
-	if err := steps.DetectSudoIfNeeded(ctx, s.conn, s.facts, scope); err != nil {
+	if err := steps.DetectSudoIfNeeded(ctx, f.conn, f.facts, scope); err != nil {
 		return nil, err
 	}
 
-	dirs, err := s.locations.DirsFor(scope)
+	dirs, err := f.locations.DirsFor(scope)
 	if err != nil {
 		return nil, err
 	}
 
-	return s.env.NewInstallation(s.conn, s.facts, scope, dirs), nil
+	return f.env.NewInstallation(f.conn, f.facts, scope, dirs), nil
 }
 
 // findOrphanService looks for a service whose data directory is gone. It returns nil if there is none. The result cannot be
 // locked, because the lock file would be in that directory.
-func (s *installationFinder) findOrphanService(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+func (f *installationFinder) findOrphanService(ctx context.Context, onlyScope string) (*steps.Installation, error) {
 	for _, scope := range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
-		if cmp.Or(onlyScope, s.wantedLink.Scope, scope) != scope {
+		if cmp.Or(onlyScope, f.wantedLink.Scope, scope) != scope {
 			continue
 		}
 
-		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.locations.DirsByScope[scope])
+		inst := f.env.NewInstallation(f.conn, f.facts, scope, f.locations.DirsByScope[scope])
 		record, err := inst.InferRecordFromFiles(ctx)
 		if err != nil {
 			return nil, err
@@ -103,7 +103,7 @@ func (s *installationFinder) findOrphanService(ctx context.Context, onlyScope st
 
 		if record != nil {
 			inst.SetServiceRecord(record)
-			return inst, steps.DetectSudoIfNeeded(ctx, s.conn, s.facts, scope)
+			return inst, steps.DetectSudoIfNeeded(ctx, f.conn, f.facts, scope)
 		}
 	}
 

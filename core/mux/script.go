@@ -29,9 +29,9 @@ const (
 	scriptSocketSuffix = ".??????"
 )
 
-// joinScriptMux makes s a client of its script's mux, and starts one if necessary.
-func (s *Client) joinScriptMux(ctx context.Context, o Options) error {
-	if s.beginCommand(ctx, o.ScriptLink) == nil {
+// joinScriptMux makes c a client of its script's mux, and starts one if necessary.
+func (c *Client) joinScriptMux(ctx context.Context, o Options) error {
+	if c.beginCommand(ctx, o.ScriptLink) == nil {
 		return nil
 	}
 
@@ -43,7 +43,7 @@ func (s *Client) joinScriptMux(ctx context.Context, o Options) error {
 	defer unlock()
 
 	// Another command may have started one meanwhile. A full one needs no successor, which would use up other scripts' places.
-	if err := s.beginCommand(ctx, o.ScriptLink); err == nil || errors.Is(err, errHungUp) {
+	if err := c.beginCommand(ctx, o.ScriptLink); err == nil || errors.Is(err, errHungUp) {
 		return err
 	}
 	if sweepScriptMuxes(ctx, dir) >= maxScriptMuxes {
@@ -59,13 +59,13 @@ func (s *Client) joinScriptMux(ctx context.Context, o Options) error {
 	if err := os.Symlink(filepath.Base(path), o.ScriptLink); err != nil {
 		return err
 	}
-	return s.beginCommand(ctx, o.ScriptLink)
+	return c.beginCommand(ctx, o.ScriptLink)
 }
 
 func (o Options) scriptSocketPrefix() string { return strings.TrimSuffix(o.SharedSocket, ".sock") }
 
 // beginCommand asks the mux behind the link to serve this command until endCommand.
-func (s *Client) beginCommand(ctx context.Context, link string) error {
+func (c *Client) beginCommand(ctx context.Context, link string) error {
 	path, err := filepath.EvalSymlinks(link)
 	if err != nil {
 		return err
@@ -77,12 +77,12 @@ func (s *Client) beginCommand(ctx context.Context, link string) error {
 	}
 
 	conn.SetDeadline(time.Now().Add(frozenTimeout))
-	if _, err := s.exchange(conn, Hello{Op: OpBegin, CommandID: s.commandID}, nil); err != nil {
+	if _, err := c.exchange(conn, Hello{Op: OpBegin, CommandID: c.commandID}, nil); err != nil {
 		conn.Close()
 		return err
 	}
 
-	s.socket, s.commandConn = path, conn
+	c.socket, c.commandConn = path, conn
 	return nil
 }
 

@@ -27,17 +27,17 @@ type execCopy struct {
 func procFDPath(fd int) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd) }
 
 // dup returns another reference to an anonymous copy. Each reference is closed on its own.
-func (i *execCopy) dup() (*execCopy, error) {
-	fd, err := unix.FcntlInt(i.memfd.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+func (c *execCopy) dup() (*execCopy, error) {
+	fd, err := unix.FcntlInt(c.memfd.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	return &execCopy{execPath: procFDPath(fd), sha256: i.sha256, memfd: os.NewFile(uintptr(fd), i.memfd.Name())}, nil
+	return &execCopy{execPath: procFDPath(fd), sha256: c.sha256, memfd: os.NewFile(uintptr(fd), c.memfd.Name())}, nil
 }
 
-func (i *execCopy) close() {
-	if i.memfd != nil {
-		i.memfd.Close()
+func (c *execCopy) close() {
+	if c.memfd != nil {
+		c.memfd.Close()
 	}
 }
 

@@ -117,14 +117,14 @@ func (c *Catalog) alteredPlugins(found []Candidate) map[string]string {
 	return altered
 }
 
-func (f Candidate) doc() PluginDoc {
+func (c Candidate) doc() PluginDoc {
 	doc := PluginDoc{
-		FileName: filepath.Base(f.Path), Kind: string(f.Kind), Name: f.Name, Path: f.Path,
-		State: f.State, Why: f.StateReason, FirstParty: f.IsBundled, Locked: f.LockEntry.FileName != "",
-		SHA256: f.LockEntry.SHA256, Version: f.LockEntry.Description.Version, Summary: f.LockEntry.Description.Summary,
+		FileName: filepath.Base(c.Path), Kind: string(c.Kind), Name: c.Name, Path: c.Path,
+		State: c.State, Why: c.StateReason, FirstParty: c.IsBundled, Locked: c.LockEntry.FileName != "",
+		SHA256: c.LockEntry.SHA256, Version: c.LockEntry.Description.Version, Summary: c.LockEntry.Description.Summary,
 	}
-	if doc.Locked && !f.IsBundled && f.Kind != sdk.KindTransport {
-		doc.Platforms = buildPlatforms(f.LockEntry)
+	if doc.Locked && !c.IsBundled && c.Kind != sdk.KindTransport {
+		doc.Platforms = buildPlatforms(c.LockEntry)
 	}
 	return doc
 }

@@ -90,7 +90,7 @@ func hasBundled(found []Candidate, file string) bool {
 	return slices.ContainsFunc(found, func(f Candidate) bool { return f.IsBundled && f.fileName() == file })
 }
 
-func (f Candidate) fileName() string { return filepath.Base(f.Path) }
+func (c Candidate) fileName() string { return filepath.Base(c.Path) }
 
 // syncedPath returns where InstallPinned stores a probe or service manager.
 func (c *Catalog) syncedPath(p Pin) string {

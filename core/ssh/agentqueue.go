@@ -140,14 +140,14 @@ type queuedAgentSigner struct {
 	agentConn io.Closer
 }
 
-func (k queuedAgentSigner) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
-	return k.SignWithAlgorithm(random, data, "")
+func (s queuedAgentSigner) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
+	return s.SignWithAlgorithm(random, data, "")
 }
 
-func (k queuedAgentSigner) SignWithAlgorithm(random io.Reader, data []byte, algorithm string) (signature *ssh.Signature, err error) {
-	defer k.waiter.queue.noteSignature(k.PublicKey(), time.Now())
-	err = k.waiter.sign(k.agentConn, func() (err error) {
-		signature, err = k.AlgorithmSigner.SignWithAlgorithm(random, data, algorithm)
+func (s queuedAgentSigner) SignWithAlgorithm(random io.Reader, data []byte, algorithm string) (signature *ssh.Signature, err error) {
+	defer s.waiter.queue.noteSignature(s.PublicKey(), time.Now())
+	err = s.waiter.sign(s.agentConn, func() (err error) {
+		signature, err = s.AlgorithmSigner.SignWithAlgorithm(random, data, algorithm)
 		return err
 	})
 	return signature, err

@@ -58,12 +58,12 @@ type loginKeyLoader struct {
 	offeredKeyNames   []string // the path or fingerprint of each offered key
 }
 
-func (a *loginKeyLoader) close() {
-	a.connMu.Lock()
-	defer a.connMu.Unlock()
-	a.closed = true
-	if a.sshAgentConn != nil {
-		a.sshAgentConn.Close()
+func (l *loginKeyLoader) close() {
+	l.connMu.Lock()
+	defer l.connMu.Unlock()
+	l.closed = true
+	if l.sshAgentConn != nil {
+		l.sshAgentConn.Close()
 	}
 }
 
@@ -76,17 +76,17 @@ func (a *loginKeyLoader) close() {
 //
 // As in ssh, a default key that the ssh-agent holds comes before the ssh-agent's other
 // keys. Unusable files are skipped. The only error is fault.ErrReadInterrupted.
-func (a *loginKeyLoader) signersInOfferOrder() ([]ssh.Signer, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (l *loginKeyLoader) signersInOfferOrder() ([]ssh.Signer, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	a.keyFileCache = map[string]cachedKeyFile{}
-	defer clear(a.keyFileCache) // do not keep the key files in memory for the lifetime of the connection
+	l.keyFileCache = map[string]cachedKeyFile{}
+	defer clear(l.keyFileCache) // do not keep the key files in memory for the lifetime of the connection
 
-	agentKeys, err := a.listAgentKeys()
+	agentKeys, err := l.listAgentKeys()
 	if err != nil {
-		a.agentErr = err
-		a.notef("cannot list the keys in the ssh-agent: %v", err)
+		l.agentErr = err
+		l.notef("cannot list the keys in the ssh-agent: %v", err)
 	}
 
 	var out []ssh.Signer
@@ -100,19 +100,19 @@ func (a *loginKeyLoader) signersInOfferOrder() ([]ssh.Signer, error) {
 	}
 
 	addFiles := func() {
-		for _, f := range a.config.IdentityFiles {
-			if s := a.signerForFile(f, agentKeys); s != nil {
+		for _, f := range l.config.IdentityFiles {
+			if s := l.signerForFile(f, agentKeys); s != nil {
 				files[string(s.PublicKey().Marshal())] = f
 				add(s)
 			}
 		}
 	}
 
-	if a.config.IdentityFileSet {
+	if l.config.IdentityFileSet {
 		addFiles()
 	} else {
-		for _, f := range a.config.IdentityFiles {
-			if pub := a.readPublicKeyOrCert(f); pub != nil {
+		for _, f := range l.config.IdentityFiles {
+			if pub := l.readPublicKeyOrCert(f); pub != nil {
 				if s := findSigner(agentKeys, pub); s != nil {
 					add(s)
 				}
@@ -120,49 +120,49 @@ func (a *loginKeyLoader) signersInOfferOrder() ([]ssh.Signer, error) {
 		}
 	}
 
-	if !a.config.IdentitiesOnly {
+	if !l.config.IdentitiesOnly {
 		for _, s := range agentKeys {
 			add(s)
 		}
 	}
 
-	if !a.config.IdentityFileSet {
+	if !l.config.IdentityFileSet {
 		addFiles()
 	}
 
 	now := time.Now()
 	out = moveExpiredCertsLast(out, now)[:min(len(out), maxOfferedKeys)]
-	out = moveExpiredCertsLast(a.filterAllowed(a.mergeCertsIntoOffers(out, agentKeys)), now)
-	for _, f := range a.config.IdentityFiles {
-		if cert, ok := a.readPublicKeyOrCert(f).(*ssh.Certificate); ok && findSigner(out, cert) == nil {
-			a.recordSkippedKey("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
+	out = moveExpiredCertsLast(l.filterAllowed(l.mergeCertsIntoOffers(out, agentKeys)), now)
+	for _, f := range l.config.IdentityFiles {
+		if cert, ok := l.readPublicKeyOrCert(f).(*ssh.Certificate); ok && findSigner(out, cert) == nil {
+			l.recordSkippedKey("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
 		}
 	}
 
-	if a.readInterrupted {
+	if l.readInterrupted {
 		return nil, fault.ErrReadInterrupted
 	}
 
-	a.expiredCertHints = expiredCertHints(out, now)
-	a.offeredKeyNames = nil
+	l.expiredCertHints = expiredCertHints(out, now)
+	l.offeredKeyNames = nil
 	for _, s := range out {
 		name := files[string(s.PublicKey().Marshal())]
 		if name == "" {
 			name = hostkey.Describe(s.PublicKey())
 		}
-		a.offeredKeyNames = append(a.offeredKeyNames, name)
+		l.offeredKeyNames = append(l.offeredKeyNames, name)
 	}
 
 	return out, nil
 }
 
 // filterAllowed removes the keys that the configuration does not allow.
-func (a *loginKeyLoader) filterAllowed(keys []ssh.Signer) []ssh.Signer {
+func (l *loginKeyLoader) filterAllowed(keys []ssh.Signer) []ssh.Signer {
 	var out []ssh.Signer
 	for _, k := range keys {
-		s, why := restrictSignerAlgorithms(k, a.config)
+		s, why := restrictSignerAlgorithms(k, l.config)
 		if s == nil {
-			a.notef("the key %s is not offered: %s", hostkey.Describe(k.PublicKey()), why)
+			l.notef("the key %s is not offered: %s", hostkey.Describe(k.PublicKey()), why)
 			continue
 		}
 		out = append(out, s)
@@ -170,59 +170,59 @@ func (a *loginKeyLoader) filterAllowed(keys []ssh.Signer) []ssh.Signer {
 	return out
 }
 
-func (a *loginKeyLoader) listAgentKeys() ([]ssh.Signer, error) {
-	if a.config.IdentityAgent == "" {
+func (l *loginKeyLoader) listAgentKeys() ([]ssh.Signer, error) {
+	if l.config.IdentityAgent == "" {
 		return nil, nil
 	}
 
-	conn, err := a.dialAgentOnce()
+	conn, err := l.dialAgentOnce()
 	if err != nil {
 		return nil, err
 	}
-	if a.agentClient == nil {
-		a.agentClient = agent.NewClient(conn)
+	if l.agentClient == nil {
+		l.agentClient = agent.NewClient(conn)
 	}
 
-	if err := a.sendSessionBinding(conn); err != nil {
+	if err := l.sendSessionBinding(conn); err != nil {
 		return nil, err
 	}
 
 	var keys []ssh.Signer
-	if timeout := a.agentWaiter.runNonSigningRequest(conn, func() { keys, err = a.agentClient.Signers() }); timeout != nil {
+	if timeout := l.agentWaiter.runNonSigningRequest(conn, func() { keys, err = l.agentClient.Signers() }); timeout != nil {
 		return nil, timeout
 	}
 	for i, key := range keys {
-		keys[i] = queuedAgentSigner{key.(ssh.AlgorithmSigner), &a.agentWaiter, conn} // all keys of an agent client have that type
+		keys[i] = queuedAgentSigner{key.(ssh.AlgorithmSigner), &l.agentWaiter, conn} // all keys of an agent client have that type
 	}
 	return keys, err
 }
 
 // setSessionBinding names the session for which the ssh-agent is asked to sign. It must be called before signersInOfferOrder.
-func (a *loginKeyLoader) setSessionBinding(binding []byte) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.sessionBinding = binding
+func (l *loginKeyLoader) setSessionBinding(binding []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sessionBinding = binding
 }
 
 // sendSessionBinding sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know
 // the request.
-func (a *loginKeyLoader) sendSessionBinding(conn net.Conn) error {
-	if a.sessionBinding == nil {
+func (l *loginKeyLoader) sendSessionBinding(conn net.Conn) error {
+	if l.sessionBinding == nil {
 		return nil
 	}
-	return a.agentWaiter.runNonSigningRequest(conn, func() { a.agentClient.Extension(sshlogin.BindExtension, a.sessionBinding) })
+	return l.agentWaiter.runNonSigningRequest(conn, func() { l.agentClient.Extension(sshlogin.BindExtension, l.sessionBinding) })
 }
 
-func (a *loginKeyLoader) dialAgentOnce() (_ net.Conn, err error) {
-	a.connMu.Lock()
-	defer a.connMu.Unlock()
-	if a.closed {
+func (l *loginKeyLoader) dialAgentOnce() (_ net.Conn, err error) {
+	l.connMu.Lock()
+	defer l.connMu.Unlock()
+	if l.closed {
 		return nil, net.ErrClosed
 	}
-	if a.sshAgentConn == nil {
-		a.sshAgentConn, err = net.DialTimeout("unix", a.config.IdentityAgent, sshAgentTimeout)
+	if l.sshAgentConn == nil {
+		l.sshAgentConn, err = net.DialTimeout("unix", l.config.IdentityAgent, sshAgentTimeout)
 	}
-	return a.sshAgentConn, err
+	return l.sshAgentConn, err
 }
 
 // ListSSHAgentKeys lists an ssh-agent's keys. "client" must use the connection "conn". Afterwards, ListSSHAgentKeys sets the
@@ -248,15 +248,15 @@ type cachedKeyFile struct {
 
 // readKeyFile returns a key file's content. It caches the result, because the file may be a pipe that can be read
 // only once. After a signal it reads no further file, because that file could block too.
-func (a *loginKeyLoader) readKeyFile(path string) ([]byte, error) {
-	if a.readInterrupted {
+func (l *loginKeyLoader) readKeyFile(path string) ([]byte, error) {
+	if l.readInterrupted {
 		return nil, fault.ErrReadInterrupted
 	}
-	f, ok := a.keyFileCache[path]
+	f, ok := l.keyFileCache[path]
 	if !ok {
 		f.text, f.readErr = textfile.ReadDecoded(path, maxKeyFileBytes)
-		a.keyFileCache[path] = f
-		a.readInterrupted = errors.Is(f.readErr, fault.ErrReadInterrupted)
+		l.keyFileCache[path] = f
+		l.readInterrupted = errors.Is(f.readErr, fault.ErrReadInterrupted)
 	}
 	return f.text, f.readErr
 }
@@ -278,32 +278,32 @@ const maxKeyFileBytes = 1 << 20
 
 // signerForFile returns the signer for an identity file, or nil. It prefers the ssh-agent's copy of the key to the
 // file itself. A file that contains only a public key works if the ssh-agent holds the private key.
-func (a *loginKeyLoader) signerForFile(path string, agentKeys []ssh.Signer) ssh.Signer {
-	pub := a.readPublicKeyOrCert(path)
+func (l *loginKeyLoader) signerForFile(path string, agentKeys []ssh.Signer) ssh.Signer {
+	pub := l.readPublicKeyOrCert(path)
 	if pub != nil {
 		if s := findSigner(agentKeys, pub); s != nil {
 			return s
 		}
 	}
 
-	b, err := a.readKeyFile(path)
+	b, err := l.readKeyFile(path)
 	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) || a.config.IdentityFileSet {
-			a.recordSkippedKey("cannot read the key %s: %v", path, err)
+		if !errors.Is(err, fs.ErrNotExist) || l.config.IdentityFileSet {
+			l.recordSkippedKey("cannot read the key %s: %v", path, err)
 		}
 		return nil
 	}
 
 	if pub != nil && parsePublicKeyLine(b) != nil {
 		if CertificateOf(pub) == nil { // a certificate's key can be in another file
-			a.recordSkippedKey("%s is a public key, and the ssh-agent does not hold its private key", path)
+			l.recordSkippedKey("%s is a public key, and the ssh-agent does not hold its private key", path)
 		}
 		return nil
 	}
 
 	st, err := os.Stat(path)
 	if err != nil {
-		a.recordSkippedKey("cannot read the mode of the key %s: %v", path, err)
+		l.recordSkippedKey("cannot read the mode of the key %s: %v", path, err)
 		return nil
 	}
 
@@ -312,7 +312,7 @@ func (a *loginKeyLoader) signerForFile(path string, agentKeys []ssh.Signer) ssh.
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	mayBeOurs := !ok || int(sys.Uid) == os.Getuid()
 	if mayBeOurs && st.Mode().Perm()&0o077 != 0 {
-		a.recordSkippedKey("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
+		l.recordSkippedKey("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
 	}
 
@@ -321,7 +321,7 @@ func (a *loginKeyLoader) signerForFile(path string, agentKeys []ssh.Signer) ssh.
 	var needs *ssh.PassphraseMissingError
 	switch {
 	case err == nil:
-		a.keyFileCache[path] = cachedKeyFile{text: b, public: s.PublicKey()}
+		l.keyFileCache[path] = cachedKeyFile{text: b, public: s.PublicKey()}
 		return s
 	case errors.As(err, &needs):
 		if needs.PublicKey != nil {
@@ -330,20 +330,20 @@ func (a *loginKeyLoader) signerForFile(path string, agentKeys []ssh.Signer) ssh.
 			}
 		}
 		hint := fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", path, SSHAddHint(runtime.GOOS, path))
-		if a.config.IdentitiesOnly && pub == nil && needs.PublicKey == nil {
+		if l.config.IdentitiesOnly && pub == nil && needs.PublicKey == nil {
 			hint += "\n" + CreatePubFileHint(path)
 		}
-		a.encryptedKeyHints = append(a.encryptedKeyHints, hint)
+		l.encryptedKeyHints = append(l.encryptedKeyHints, hint)
 	case isSecurityKeyFile(b):
-		a.recordSkippedKey("%s is a security key: load it into ssh-agent first (%s)", path, SSHAddHint(runtime.GOOS, path))
+		l.recordSkippedKey("%s is a security key: load it into ssh-agent first (%s)", path, SSHAddHint(runtime.GOOS, path))
 	case foreign != nil:
 		if s := findSigner(agentKeys, foreign); s != nil {
 			return s
 		}
-		a.recordSkippedKey("%s has the key type %.64q, which fleet can use only through ssh-agent: load it first (%s)",
+		l.recordSkippedKey("%s has the key type %.64q, which fleet can use only through ssh-agent: load it first (%s)",
 			path, foreign.Type(), SSHAddHint(runtime.GOOS, strings.TrimSuffix(path, ".pub")))
 	default:
-		a.recordSkippedKey("cannot use the key %s: %v", path, err)
+		l.recordSkippedKey("cannot use the key %s: %v", path, err)
 	}
 
 	return nil
@@ -358,15 +358,15 @@ func isSecurityKeyFile(text []byte) bool {
 
 // recordSkippedKey records why a key file cannot be used. The reason is shown under -v, and as a
 // hint if the login fails.
-func (a *loginKeyLoader) recordSkippedKey(format string, args ...any) {
-	a.skipReasons = append(a.skipReasons, fmt.Sprintf(format, args...))
-	a.notef(format, args...)
+func (l *loginKeyLoader) recordSkippedKey(format string, args ...any) {
+	l.skipReasons = append(l.skipReasons, fmt.Sprintf(format, args...))
+	l.notef(format, args...)
 }
 
 // readPublicKeyOrCert reads a public key or certificate from the file or from FILE.pub.
-func (a *loginKeyLoader) readPublicKeyOrCert(path string) ssh.PublicKey {
+func (l *loginKeyLoader) readPublicKeyOrCert(path string) ssh.PublicKey {
 	for _, name := range []string{path, path + ".pub"} {
-		if b, err := a.readKeyFile(name); err == nil {
+		if b, err := l.readKeyFile(name); err == nil {
 			if pub := parsePublicKeyLine(b); pub != nil {
 				return pub
 			}
@@ -407,14 +407,14 @@ func SSHAddHint(goos string, files ...string) string {
 }
 
 // certAndPKCS11Hints returns the hints that apply to any refused login: expired certificates, and a token that fleet cannot use.
-func (a *loginKeyLoader) certAndPKCS11Hints() []string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (l *loginKeyLoader) certAndPKCS11Hints() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	lines := slices.Clone(a.expiredCertHints)
-	if a.pkcs11Provider != "" {
-		lines = append(lines, "fleet does not use PKCS11Provider, so load the token into ssh-agent: ssh-add -s "+hostshell.CommandLine([]string{a.pkcs11Provider}))
-		if a.config.IdentitiesOnly {
+	lines := slices.Clone(l.expiredCertHints)
+	if l.pkcs11Provider != "" {
+		lines = append(lines, "fleet does not use PKCS11Provider, so load the token into ssh-agent: ssh-add -s "+hostshell.CommandLine([]string{l.pkcs11Provider}))
+		if l.config.IdentitiesOnly {
 			lines = append(lines, "with IdentitiesOnly, also save the token's line from ssh-add -L to a file, and name that file in IdentityFile")
 		}
 	}
@@ -423,27 +423,27 @@ func (a *loginKeyLoader) certAndPKCS11Hints() []string {
 
 // refusalHint suggests how to fix a refused login. The parameter keyRefused is true if the server accepts public
 // keys, but refused all that were offered.
-func (a *loginKeyLoader) refusalHint(keyRefused bool) string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (l *loginKeyLoader) refusalHint(keyRefused bool) string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
 	switch {
-	case len(a.config.MissingIdentities) > 0:
-		return fmt.Sprintf("key file %s does not exist: restore it, or specify another key with IdentityFile in ~/.ssh/config", a.config.MissingIdentities[0])
-	case len(a.encryptedKeyHints) > 0:
-		return a.encryptedKeyHints[0]
-	case len(a.offeredKeyNames) == 0 && a.agentErr != nil:
-		return "no SSH key is available, and fleet cannot connect to the ssh-agent: " + a.agentErr.Error()
-	case len(a.skipReasons) > 0:
-		return strings.Join(a.skipReasons, "\n")
-	case len(a.offeredKeyNames) == 0:
+	case len(l.config.MissingIdentities) > 0:
+		return fmt.Sprintf("key file %s does not exist: restore it, or specify another key with IdentityFile in ~/.ssh/config", l.config.MissingIdentities[0])
+	case len(l.encryptedKeyHints) > 0:
+		return l.encryptedKeyHints[0]
+	case len(l.offeredKeyNames) == 0 && l.agentErr != nil:
+		return "no SSH key is available, and fleet cannot connect to the ssh-agent: " + l.agentErr.Error()
+	case len(l.skipReasons) > 0:
+		return strings.Join(l.skipReasons, "\n")
+	case len(l.offeredKeyNames) == 0:
 		return "no SSH key is available: set IdentityFile in ~/.ssh/config, load a key into ssh-agent, or create one with ssh-keygen and add its public key to the account's authorized_keys on the host"
-	case keyRefused && len(a.offeredKeyNames) == 1:
+	case keyRefused && len(l.offeredKeyNames) == 1:
 		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config",
-			a.offeredKeyNames[0])
+			l.offeredKeyNames[0])
 	case keyRefused:
 		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config\n%s",
-			strings.Join(a.offeredKeyNames, "\n"))
+			strings.Join(l.offeredKeyNames, "\n"))
 	}
 
 	return ""

@@ -23,11 +23,11 @@ type bufferedConn struct {
 	r *bufio.Reader
 }
 
-func (g *bufferedConn) Read(b []byte) (int, error) {
-	n, err := g.r.Read(b)
-	if g.r.Size() < bulkReadBufferSize && n+g.r.Buffered() >= initialReadBufferSize {
+func (c *bufferedConn) Read(b []byte) (int, error) {
+	n, err := c.r.Read(b)
+	if c.r.Size() < bulkReadBufferSize && n+c.r.Buffered() >= initialReadBufferSize {
 		// The large buffer reads through the small one, which hands over what it holds and then passes large reads on.
-		g.r = bufio.NewReaderSize(g.r, bulkReadBufferSize)
+		c.r = bufio.NewReaderSize(c.r, bulkReadBufferSize)
 	}
 	return n, err
 }

@@ -34,27 +34,27 @@ func CertificateExpiry(key ssh.PublicKey) time.Time {
 // Each offer counts toward the server's MaxAuthTries, and fleet orders plain keys differently from ssh. A certificate
 // therefore passes a key only if that key is still offered no later than ssh offers it. The target has two exceptions,
 // on which working logins may depend: certificate files come first, and an RSA certificate keeps its place.
-func (a *loginKeyLoader) mergeCertsIntoOffers(keys, agentKeys []ssh.Signer) []ssh.Signer {
-	files := a.config.CertificateFiles
+func (l *loginKeyLoader) mergeCertsIntoOffers(keys, agentKeys []ssh.Signer) []ssh.Signer {
+	files := l.config.CertificateFiles
 	if len(files) == 0 {
-		for _, f := range a.config.IdentityFiles {
+		for _, f := range l.config.IdentityFiles {
 			files = append(files, f+"-cert")
 		}
 	}
 
 	var offers []ssh.Signer
-	if !a.isJumpHost {
-		offers = a.certSignersFromFiles(files, keys)
+	if !l.isJumpHost {
+		offers = l.certSignersFromFiles(files, keys)
 	}
 	for _, key := range keys {
-		keepsPlace := !a.isJumpHost && key.PublicKey().Type() == ssh.CertAlgoRSAv01
+		keepsPlace := !l.isJumpHost && key.PublicKey().Type() == ssh.CertAlgoRSAv01
 		if keepsPlace || CertificateOf(key.PublicKey()) == nil {
 			offers = appendIfMissing(offers, key)
 		}
 	}
 
-	fromFiles := a.certSignersFromFiles(slices.Concat(files, a.config.IdentityFiles), slices.Concat(keys, agentKeys))
-	asSSH := a.sortLikeOpenSSH(slices.Concat(keys, fromFiles), agentKeys)
+	fromFiles := l.certSignersFromFiles(slices.Concat(files, l.config.IdentityFiles), slices.Concat(keys, agentKeys))
+	asSSH := l.sortLikeOpenSSH(slices.Concat(keys, fromFiles), agentKeys)
 	for rank, cert := range asSSH {
 		if findSigner(offers, cert.PublicKey()) != nil {
 			continue
@@ -69,10 +69,10 @@ func (a *loginKeyLoader) mergeCertsIntoOffers(keys, agentKeys []ssh.Signer) []ss
 }
 
 // certSignersFromFiles returns a signer for each certificate in the files that one of the keys can sign for.
-func (a *loginKeyLoader) certSignersFromFiles(files []string, keys []ssh.Signer) []ssh.Signer {
+func (l *loginKeyLoader) certSignersFromFiles(files []string, keys []ssh.Signer) []ssh.Signer {
 	var out []ssh.Signer
 	for _, f := range files {
-		cert, ok := a.readPublicKeyOrCert(f).(*ssh.Certificate)
+		cert, ok := l.readPublicKeyOrCert(f).(*ssh.Certificate)
 		if !ok {
 			continue
 		}
@@ -91,7 +91,7 @@ func (a *loginKeyLoader) certSignersFromFiles(files []string, keys []ssh.Signer)
 
 // sortLikeOpenSSH sorts keys as ssh offers them: CertificateFile, the identity files that the ssh-agent holds, its other
 // keys, and then each remaining identity file, followed by its certificate.
-func (a *loginKeyLoader) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
+func (l *loginKeyLoader) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	var out, identities []ssh.Signer
 	appendKey := func(list []ssh.Signer, pub ssh.PublicKey) []ssh.Signer {
 		if key := findSigner(keys, pub); key != nil {
@@ -100,14 +100,14 @@ func (a *loginKeyLoader) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Sig
 		return list
 	}
 
-	for _, f := range a.config.IdentityFiles {
-		identities = appendKey(identities, a.readPublicKeyOrCert(f))
-		identities = appendKey(identities, a.keyFileCache[f].public)
-		identities = appendKey(identities, a.readPublicKeyOrCert(f+"-cert"))
+	for _, f := range l.config.IdentityFiles {
+		identities = appendKey(identities, l.readPublicKeyOrCert(f))
+		identities = appendKey(identities, l.keyFileCache[f].public)
+		identities = appendKey(identities, l.readPublicKeyOrCert(f+"-cert"))
 	}
 
-	for _, f := range a.config.CertificateFiles {
-		out = appendKey(out, a.readPublicKeyOrCert(f))
+	for _, f := range l.config.CertificateFiles {
+		out = appendKey(out, l.readPublicKeyOrCert(f))
 	}
 	for _, key := range agentKeys {
 		if findSigner(identities, key.PublicKey()) != nil {

@@ -67,13 +67,13 @@ func bastionRefusalKey(command string) string {
 
 func questionRefusalKey(q askpass.Question) string { return "question " + q.Prompt }
 
-func (l *proxyPromptRelay) bastionRefusalKey() string {
-	return bastionRefusalKey(l.route.Chain.FirstHop().ProxyCommand)
+func (r *proxyPromptRelay) bastionRefusalKey() string {
+	return bastionRefusalKey(r.route.Chain.FirstHop().ProxyCommand)
 }
 
 // cachedRefusalError returns an error if the command has given up on the bastion or question with this key.
-func (l *proxyPromptRelay) cachedRefusalError(key string) error {
-	last := l.route.LoginRefusals.find(key)
+func (r *proxyPromptRelay) cachedRefusalError(key string) error {
+	last := r.route.LoginRefusals.find(key)
 	if last == nil {
 		return nil
 	}
@@ -81,136 +81,136 @@ func (l *proxyPromptRelay) cachedRefusalError(key string) error {
 }
 
 // startAskpassServer makes the target's proxy command, if any, send its questions to a socket in dir. The caller must call finish.
-func (l *proxyPromptRelay) startAskpassServer(dir string, target *sdk.Target) (err error) {
-	prompts := l.route.ProxyPrompts
+func (r *proxyPromptRelay) startAskpassServer(dir string, target *sdk.Target) (err error) {
+	prompts := r.route.ProxyPrompts
 	if target.Proxy.Command == "" || prompts.AskpassProgram == "" || dir == "" {
 		return nil
 	}
 
 	path := filepath.Join(dir, "q")
-	target.Proxy.Environ = askpass.ProxyEnviron(target.Proxy.Environ, prompts.AskpassProgram, path, l.route.Chain.AskpassNeedsDisplay)
+	target.Proxy.Environ = askpass.ProxyEnviron(target.Proxy.Environ, prompts.AskpassProgram, path, r.route.Chain.AskpassNeedsDisplay)
 	if len(target.Jumps) > 0 && target.Jumps[0].ConnectTimeout == 0 && prompts.Ask != nil {
 		target.Jumps[0].ConnectTimeout = authTimeout // the transport cannot see that the user is typing
 	}
-	l.closeAskpassSocket, err = askpass.Serve(path, l.answerQuestion)
+	r.closeAskpassSocket, err = askpass.Serve(path, r.answerQuestion)
 	return err
 }
 
-func (l *proxyPromptRelay) answerQuestion(ctx context.Context, q askpass.Question) (answer askpass.Answer, err error) {
-	l.addOpenQuestions(1)
-	defer l.addOpenQuestions(-1)
+func (r *proxyPromptRelay) answerQuestion(ctx context.Context, q askpass.Question) (answer askpass.Answer, err error) {
+	r.addOpenQuestions(1)
+	defer r.addOpenQuestions(-1)
 	if !q.IsFromServer() {
-		return l.askUser(ctx, q)
+		return r.askUser(ctx, q)
 	}
 
-	l.askMu.Lock()
-	defer l.askMu.Unlock()
-	if l.endPromptTurn == nil && l.route.ProxyPrompts.Ask != nil {
-		if l.endPromptTurn, err = l.route.LoginRefusals.awaitPromptTurn(ctx); err != nil {
+	r.askMu.Lock()
+	defer r.askMu.Unlock()
+	if r.endPromptTurn == nil && r.route.ProxyPrompts.Ask != nil {
+		if r.endPromptTurn, err = r.route.LoginRefusals.awaitPromptTurn(ctx); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := l.cachedRefusalError(questionRefusalKey(q)); err != nil {
-		l.questionErr = err
+	if err := r.cachedRefusalError(questionRefusalKey(q)); err != nil {
+		r.questionErr = err
 		return nil, err
 	}
-	if slices.Contains(l.answeredQuestions, q) || len(l.answeredQuestions) >= maxQuestions {
-		return nil, l.failLoginAtQuestion(q, answerRejectedText)
+	if slices.Contains(r.answeredQuestions, q) || len(r.answeredQuestions) >= maxQuestions {
+		return nil, r.failLoginAtQuestion(q, answerRejectedText)
 	}
 
-	answer, err = l.askUser(ctx, q)
+	answer, err = r.askUser(ctx, q)
 	switch {
 	case errors.Is(err, askpass.ErrNoUser) && q.AcceptsEmptyAnswer():
 		answer = askpass.Answer{}
 	case errors.Is(err, askpass.ErrNoUser):
-		return nil, l.failLoginAtQuestion(q, "but fleet cannot prompt here; no answer was sent")
+		return nil, r.failLoginAtQuestion(q, "but fleet cannot prompt here; no answer was sent")
 	case err != nil:
-		return nil, l.failLoginAtQuestion(q, "but fleet got no answer; nothing was sent")
+		return nil, r.failLoginAtQuestion(q, "but fleet got no answer; nothing was sent")
 	}
-	l.answeredQuestions = append(l.answeredQuestions, q)
+	r.answeredQuestions = append(r.answeredQuestions, q)
 	return answer, nil
 }
 
 const answerRejectedText = "and rejected the answer; fleet does not retry, to avoid locking your account"
 
-func (l *proxyPromptRelay) askUser(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
-	if l.route.ProxyPrompts.Ask == nil {
+func (r *proxyPromptRelay) askUser(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
+	if r.route.ProxyPrompts.Ask == nil {
 		return nil, askpass.ErrNoUser
 	}
-	return l.route.ProxyPrompts.Ask(ctx, q)
+	return r.route.ProxyPrompts.Ask(ctx, q)
 }
 
-// failLoginAtQuestion records that the login ended at a question. The caller holds l.askMu.
-func (l *proxyPromptRelay) failLoginAtQuestion(q askpass.Question, why string) error {
-	l.questionErr = fault.New(fault.Unreachable, wire.CodeAuthFailed, "the bastion asked %q, %s", strings.TrimSpace(q.Prompt), why).
+// failLoginAtQuestion records that the login ended at a question. The caller holds r.askMu.
+func (r *proxyPromptRelay) failLoginAtQuestion(q askpass.Question, why string) error {
+	r.questionErr = fault.New(fault.Unreachable, wire.CodeAuthFailed, "the bastion asked %q, %s", strings.TrimSpace(q.Prompt), why).
 		WithHint("%s", controlMasterHint("BASTION"))
-	l.route.LoginRefusals.remember(questionRefusalKey(q), l.questionErr, proxyRefusalTTL)
-	return l.questionErr
+	r.route.LoginRefusals.remember(questionRefusalKey(q), r.questionErr, proxyRefusalTTL)
+	return r.questionErr
 }
 
-func (l *proxyPromptRelay) addOpenQuestions(change int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.openQuestions += change
-	l.lastAnswerAt = time.Now()
+func (r *proxyPromptRelay) addOpenQuestions(change int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.openQuestions += change
+	r.lastAnswerAt = time.Now()
 }
 
-// timeLeftAfterPrompts returns what remains of a time limit that starts again after each question. l can be nil.
-func (l *proxyPromptRelay) timeLeftAfterPrompts(limit time.Duration) time.Duration {
-	if l == nil {
+// timeLeftAfterPrompts returns what remains of a time limit that starts again after each question. r can be nil.
+func (r *proxyPromptRelay) timeLeftAfterPrompts(limit time.Duration) time.Duration {
+	if r == nil {
 		return 0
 	}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.openQuestions > 0 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.openQuestions > 0 {
 		return limit
 	}
-	return time.Until(l.lastAnswerAt.Add(limit))
+	return time.Until(r.lastAnswerAt.Add(limit))
 }
 
 // scanForDenial looks for a refusal in the proxy command's output, because a server need not repeat its question.
-func (l *proxyPromptRelay) scanForDenial(text string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.sawPermissionDenied = l.sawPermissionDenied || strings.Contains(text, "Permission denied (") || strings.Contains(text, sshlogin.TooMany)
+func (r *proxyPromptRelay) scanForDenial(text string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sawPermissionDenied = r.sawPermissionDenied || strings.Contains(text, "Permission denied (") || strings.Contains(text, sshlogin.TooMany)
 }
 
-func (l *proxyPromptRelay) wasDenied() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.sawPermissionDenied
+func (r *proxyPromptRelay) wasDenied() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.sawPermissionDenied
 }
 
-func (l *proxyPromptRelay) stopAskpassServer() {
-	if l.closeAskpassSocket != nil {
-		l.closeAskpassSocket()
+func (r *proxyPromptRelay) stopAskpassServer() {
+	if r.closeAskpassSocket != nil {
+		r.closeAskpassSocket()
 	}
 }
 
-// finish stops relaying questions. It returns the dial's error, or a better one if a question was the cause. l can be nil.
-func (l *proxyPromptRelay) finish(dialErr error) error {
-	if l == nil {
+// finish stops relaying questions. It returns the dial's error, or a better one if a question was the cause. r can be nil.
+func (r *proxyPromptRelay) finish(dialErr error) error {
+	if r == nil {
 		return dialErr
 	}
-	l.stopAskpassServer()
+	r.stopAskpassServer()
 
-	l.askMu.Lock()
-	defer l.askMu.Unlock()
-	if l.endPromptTurn != nil {
-		defer l.endPromptTurn()
+	r.askMu.Lock()
+	defer r.askMu.Unlock()
+	if r.endPromptTurn != nil {
+		defer r.endPromptTurn()
 	}
 	if dialErr == nil { // a script may have fallen back to another bastion
 		return nil
 	}
 
-	if l.questionErr == nil && len(l.answeredQuestions) > 0 && l.wasDenied() {
-		l.failLoginAtQuestion(l.answeredQuestions[0], answerRejectedText)
+	if r.questionErr == nil && len(r.answeredQuestions) > 0 && r.wasDenied() {
+		r.failLoginAtQuestion(r.answeredQuestions[0], answerRejectedText)
 	}
-	if l.questionErr == nil {
+	if r.questionErr == nil {
 		return dialErr
 	}
-	l.route.LoginRefusals.remember(l.bastionRefusalKey(), l.questionErr, proxyRefusalTTL)
-	return l.questionErr
+	r.route.LoginRefusals.remember(r.bastionRefusalKey(), r.questionErr, proxyRefusalTTL)
+	return r.questionErr
 }

@@ -29,7 +29,7 @@ type quickAckConn struct {
 	raw syscall.RawConn
 }
 
-func (p *quickAckConn) Read(b []byte) (int, error) {
-	p.raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) })
-	return p.TCPConn.Read(b)
+func (c *quickAckConn) Read(b []byte) (int, error) {
+	c.raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) })
+	return c.TCPConn.Read(b)
 }

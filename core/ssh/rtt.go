@@ -20,35 +20,35 @@ type rttConn struct {
 // maxRTTSamples is the maximum number of round trips that are measured.
 const maxRTTSamples = 32
 
-func (p *rttConn) Write(b []byte) (int, error) {
-	n, err := p.Conn.Write(b)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.samplingDone && p.sentAt.IsZero() {
-		p.sentAt = time.Now()
+func (c *rttConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.samplingDone && c.sentAt.IsZero() {
+		c.sentAt = time.Now()
 	}
 	return n, err
 }
 
-func (p *rttConn) Read(b []byte) (int, error) {
-	n, err := p.Conn.Read(b)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.samplingDone && n > 0 && !p.sentAt.IsZero() && len(p.samples) < maxRTTSamples {
-		p.samples = append(p.samples, time.Since(p.sentAt))
-		p.sentAt = time.Time{}
+func (c *rttConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.samplingDone && n > 0 && !c.sentAt.IsZero() && len(c.samples) < maxRTTSamples {
+		c.samples = append(c.samples, time.Since(c.sentAt))
+		c.sentAt = time.Time{}
 	}
 	return n, err
 }
 
 // finishMedianRTT ends the measurement and returns its result, or 0 if there was no answer.
-func (p *rttConn) finishMedianRTT() time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.samplingDone = true
-	if len(p.samples) == 0 {
+func (c *rttConn) finishMedianRTT() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.samplingDone = true
+	if len(c.samples) == 0 {
 		return 0
 	}
-	slices.Sort(p.samples)
-	return p.samples[len(p.samples)/2]
+	slices.Sort(c.samples)
+	return c.samples[len(c.samples)/2]
 }

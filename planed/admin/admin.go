@@ -186,9 +186,9 @@ func Listen(dir, name string) (net.Listener, error) {
 // sameUserListener is a listener that refuses connections from other users.
 type sameUserListener struct{ net.Listener }
 
-func (c *sameUserListener) Accept() (net.Conn, error) {
+func (l *sameUserListener) Accept() (net.Conn, error) {
 	for {
-		conn, err := c.Listener.Accept()
+		conn, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}

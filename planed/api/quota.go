@@ -77,21 +77,21 @@ func quotaCostOfBody(body []byte) int { return 1 + len(body)>>10 }
 
 // charge deducts one credit per change from each bucket. If any bucket has too little credit, charge deducts
 // nothing and returns how long the caller must wait. "machines" is the current size of the fleet.
-func (q *changeRateLimiter) charge(changes, machines int, from []quotaBucket) (wait time.Duration) {
-	now := q.now()
-	q.mu.Lock()
-	defer q.mu.Unlock()
+func (l *changeRateLimiter) charge(changes, machines int, from []quotaBucket) (wait time.Duration) {
+	now := l.now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	q.peakMachines = max(q.peakMachines, machines)
+	l.peakMachines = max(l.peakMachines, machines)
 	after := make([]time.Time, len(from))
 	for i, a := range from {
 		most := minQuota
 		if !a.fixedCapacity {
-			most = max(most, quotaPerMachine*q.peakMachines)
+			most = max(most, quotaPerMachine*l.peakMachines)
 		}
 
 		last := now.Add(time.Duration(a.capacityFactor*most) * time.Second)
-		full := q.refilledAtByBucket[a.name]
+		full := l.refilledAtByBucket[a.name]
 		switch {
 		case full.Before(now):
 			full = now
@@ -106,28 +106,28 @@ func (q *changeRateLimiter) charge(changes, machines int, from []quotaBucket) (w
 	if wait > 0 {
 		return wait
 	}
-	if q.refilledAtByBucket == nil {
-		q.refilledAtByBucket = map[string]time.Time{}
+	if l.refilledAtByBucket == nil {
+		l.refilledAtByBucket = map[string]time.Time{}
 	}
 
 	for i, a := range from {
-		q.refilledAtByBucket[a.name] = after[i]
+		l.refilledAtByBucket[a.name] = after[i]
 	}
 
 	return 0
 }
 
 // dropFullBuckets forgets the buckets that are full.
-func (q *changeRateLimiter) dropFullBuckets() {
-	now := q.now()
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for name, full := range q.refilledAtByBucket {
+func (l *changeRateLimiter) dropFullBuckets() {
+	now := l.now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for name, full := range l.refilledAtByBucket {
 		if !full.After(now) {
-			delete(q.refilledAtByBucket, name)
+			delete(l.refilledAtByBucket, name)
 		}
 	}
-	if len(q.refilledAtByBucket) == 0 {
-		q.peakMachines = 0
+	if len(l.refilledAtByBucket) == 0 {
+		l.peakMachines = 0
 	}
 }

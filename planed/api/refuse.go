@@ -21,7 +21,7 @@ type httpError struct {
 	detail wire.ErrorDetail
 }
 
-func (r *httpError) Error() string { return r.detail.Code + ": " + r.detail.Message }
+func (e *httpError) Error() string { return e.detail.Code + ": " + e.detail.Message }
 
 func badRequestf(format string, args ...any) error {
 	return &httpError{http.StatusBadRequest, wire.ErrorDetail{Code: wire.CodeBadRequest, Message: fmt.Sprintf(format, args...)}}

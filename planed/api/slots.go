@@ -50,36 +50,36 @@ func (a *API) callerConcurrencyLimits(with secret.Digest, who store.Principal) [
 
 // acquire waits until the request can run. On success, the caller must call the returned function when the
 // request has ended.
-func (s *concurrencyLimiter) acquire(ctx context.Context, shares []accountLimit) (leave func(), err error) {
+func (l *concurrencyLimiter) acquire(ctx context.Context, shares []accountLimit) (leave func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, slotTimeout)
 	defer cancel()
 
 	for i, sh := range shares {
-		q := s.joinQueue(sh)
+		q := l.joinQueue(sh)
 		select {
 		case q.runningSlots <- struct{}{}:
 		case <-ctx.Done():
-			s.leaveQueue(sh, false)
-			s.release(shares[:i])
+			l.leaveQueue(sh, false)
+			l.release(shares[:i])
 			return nil, errOverloaded
 		}
 	}
 
-	return func() { s.release(shares) }, nil
+	return func() { l.release(shares) }, nil
 }
 
-func (s *concurrencyLimiter) joinQueue(sh accountLimit) *requestQueue {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (l *concurrencyLimiter) joinQueue(sh accountLimit) *requestQueue {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	if s.queueByAccount == nil {
-		s.queueByAccount = map[string]*requestQueue{}
+	if l.queueByAccount == nil {
+		l.queueByAccount = map[string]*requestQueue{}
 	}
 
-	q := s.queueByAccount[sh.account]
+	q := l.queueByAccount[sh.account]
 	if q == nil {
 		q = &requestQueue{runningSlots: make(chan struct{}, sh.maxConcurrent)}
-		s.queueByAccount[sh.account] = q
+		l.queueByAccount[sh.account] = q
 	}
 
 	q.runningOrWaiting++
@@ -87,22 +87,22 @@ func (s *concurrencyLimiter) joinQueue(sh accountLimit) *requestQueue {
 }
 
 // release releases the slots of a request that has ended.
-func (s *concurrencyLimiter) release(shares []accountLimit) {
+func (l *concurrencyLimiter) release(shares []accountLimit) {
 	for _, sh := range shares {
-		s.leaveQueue(sh, true)
+		l.leaveQueue(sh, true)
 	}
 }
 
 // leaveQueue removes a request from its queue, and deletes the queue if it is now empty. If "ran" is true, leaveQueue
 // also releases the request's slot.
-func (s *concurrencyLimiter) leaveQueue(sh accountLimit, ran bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.queueByAccount[sh.account]
+func (l *concurrencyLimiter) leaveQueue(sh accountLimit, ran bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	q := l.queueByAccount[sh.account]
 	if ran {
 		<-q.runningSlots
 	}
 	if q.runningOrWaiting--; q.runningOrWaiting == 0 {
-		delete(s.queueByAccount, sh.account)
+		delete(l.queueByAccount, sh.account)
 	}
 }

@@ -20,17 +20,17 @@ type arrayWriter struct {
 	nextCursor   string        // if set, sent as the "next" field after the array
 }
 
-func (l *arrayWriter) add(v any) error {
-	if l.elementBuf.Reset(); l.bytesWritten > 0 {
-		l.elementBuf.WriteByte(',')
+func (w *arrayWriter) add(v any) error {
+	if w.elementBuf.Reset(); w.bytesWritten > 0 {
+		w.elementBuf.WriteByte(',')
 	}
 	_, isMachine := v.(*wire.Machine)
-	l.enc.SetEscapeHTML(!isMachine) // escapes would inflate facts and blockers
-	if err := l.enc.Encode(v); err != nil {
+	w.enc.SetEscapeHTML(!isMachine) // escapes would inflate facts and blockers
+	if err := w.enc.Encode(v); err != nil {
 		return err
 	}
-	n, err := l.out.Write(bytes.TrimSuffix(l.elementBuf.Bytes(), []byte("\n")))
-	l.bytesWritten += n
+	n, err := w.out.Write(bytes.TrimSuffix(w.elementBuf.Bytes(), []byte("\n")))
+	w.bytesWritten += n
 	return err
 }
 

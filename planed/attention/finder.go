@@ -30,14 +30,14 @@ type Finder struct {
 	Now    time.Time
 }
 
-func (s Finder) withPolicyAndTime(sel store.Selection) store.Selection {
-	sel.Policy, sel.Now = s.Policy, s.Now
+func (f Finder) withPolicyAndTime(sel store.Selection) store.Selection {
+	sel.Policy, sel.Now = f.Policy, f.Now
 	return sel
 }
 
 // MachineConcerns returns each kind of concern that a machine has, with up to "names" machines. The result is never nil. The
 // stats must count all machines.
-func (s Finder) MachineConcerns(ctx context.Context, lists store.Lists, stats store.MachineStats, names int) ([]wire.Concern, error) {
+func (f Finder) MachineConcerns(ctx context.Context, lists store.Lists, stats store.MachineStats, names int) ([]wire.Concern, error) {
 	inState := map[string]int{wire.ConcernSilent: stats.Silent, wire.ConcernDown: stats.Stopped, wire.ConcernBlocked: stats.Blocked,
 		wire.ConcernClone: stats.SuspectedClones, wire.ConcernNever: stats.NeverCheckedIn}
 	concerns := []wire.Concern{}
@@ -50,7 +50,7 @@ func (s Finder) MachineConcerns(ctx context.Context, lists store.Lists, stats st
 			continue
 		}
 
-		c, err := s.findConcern(ctx, lists, kind.Name, atMost, names)
+		c, err := f.findConcern(ctx, lists, kind.Name, atMost, names)
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +59,7 @@ func (s Finder) MachineConcerns(ctx context.Context, lists store.Lists, stats st
 		}
 	}
 
-	stuck, err := s.MachinesWithStuckOrders(ctx)
+	stuck, err := f.MachinesWithStuckOrders(ctx)
 	if len(stuck) > 0 {
 		concerns = append(concerns, concernOf(wire.ConcernStuck, stuck, len(stuck), names))
 	}
@@ -72,21 +72,21 @@ func concernOf(kind string, keys []wire.MachineSortKey, count, names int) wire.C
 }
 
 // findConcern reads the rows of only those machines that may have an excuse.
-func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
-	sel := s.withPolicyAndTime(CandidateSelection(kind))
+func (f Finder) findConcern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
+	sel := f.withPolicyAndTime(CandidateSelection(kind))
 	if kind == wire.ConcernDown {
-		down, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return IsOverdueAfterStop(r, s.Now) })
+		down, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return IsOverdueAfterStop(r, f.Now) })
 		return concernOf(kind, down, len(down), names), err
 	}
 
 	if kind == wire.ConcernMTLS { // a laptop may be behind any firewall while it is allowed to be away
-		cutOff, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingAllowedAbsence(r, s.Now) == 0 })
+		cutOff, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingAllowedAbsence(r, f.Now) == 0 })
 		return concernOf(kind, cutOff, len(cutOff), names), err
 	}
 
 	excused := map[wire.MachineSortKey]bool{}
 	if kind == wire.ConcernSilent {
-		if err := s.addWithinAllowedSilence(ctx, lists, sel, excused); err != nil {
+		if err := f.addWithinAllowedSilence(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
 		}
 
@@ -109,7 +109,7 @@ func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string,
 }
 
 // addWithinAllowedSilence adds the selected machines that are within their allowed silence to the set.
-func (s Finder) addWithinAllowedSilence(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
+func (f Finder) addWithinAllowedSilence(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
 	const prefix = naming.SilenceLabel + "="
 	labels, err := lists.CompleteLabels(ctx, prefix, store.MaxGroups)
 	if err != nil {
@@ -118,7 +118,7 @@ func (s Finder) addWithinAllowedSilence(ctx context.Context, lists store.Lists, 
 
 	for _, label := range labels {
 		sel.Labels = wire.Selector{{Key: naming.SilenceLabel, Value: label[len(prefix):]}}
-		asleep, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingAllowedAbsence(r, s.Now) > 0 })
+		asleep, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingAllowedAbsence(r, f.Now) > 0 })
 		if err != nil {
 			return err
 		}
@@ -146,10 +146,10 @@ func machinesWhere(ctx context.Context, lists store.Lists, sel store.Selection, 
 }
 
 // MachinesWithStuckOrders returns the machines that are present, but whose orders do not proceed, sorted by name.
-func (s Finder) MachinesWithStuckOrders(ctx context.Context) ([]wire.MachineSortKey, error) {
+func (f Finder) MachinesWithStuckOrders(ctx context.Context) ([]wire.MachineSortKey, error) {
 	stuck := map[wire.MachineSortKey]bool{}
-	err := s.Orders.EachOverdueOrder(ctx, s.withPolicyAndTime(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
-		if m := r.View(s.Policy, s.Orders.Epoch(), s.Now); o.IsStuck(&m, s.Now) {
+	err := f.Orders.EachOverdueOrder(ctx, f.withPolicyAndTime(store.Selection{Presence: wire.Present}), f.By, func(o *order.Order, r *machine.Row) {
+		if m := r.View(f.Policy, f.Orders.Epoch(), f.Now); o.IsStuck(&m, f.Now) {
 			stuck[wire.MachineSortKey{Name: m.Name, ID: m.ID}] = true
 		}
 	})
@@ -157,10 +157,10 @@ func (s Finder) MachinesWithStuckOrders(ctx context.Context) ([]wire.MachineSort
 }
 
 // EachUnresolvedFailure calls visit() for each failed order that needs attention, the latest first.
-func (s Finder) EachUnresolvedFailure(ctx context.Context, visit func(*order.Order)) error {
-	filter := store.OrderFilter{Unresolved: true, Limit: wire.MaxPageSize, Now: s.Now}
+func (f Finder) EachUnresolvedFailure(ctx context.Context, visit func(*order.Order)) error {
+	filter := store.OrderFilter{Unresolved: true, Limit: wire.MaxPageSize, Now: f.Now}
 	for {
-		page, next, err := s.Orders.Orders(ctx, filter, s.By)
+		page, next, err := f.Orders.Orders(ctx, filter, f.By)
 		for _, o := range page {
 			visit(o)
 		}
@@ -177,9 +177,9 @@ type MachineStore interface {
 }
 
 // FailedBatches returns wire.Overview.FailedOrders and FailedBatches.
-func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders int, batches []wire.FailedBatch, _ error) {
+func (f Finder) FailedBatches(ctx context.Context, from MachineStore) (orders int, batches []wire.FailedBatch, _ error) {
 	var machines []string
-	err := s.EachUnresolvedFailure(ctx, func(o *order.Order) {
+	err := f.EachUnresolvedFailure(ctx, func(o *order.Order) {
 		orders++
 		i := slices.IndexFunc(batches, func(b wire.FailedBatch) bool { return b.Submitter == o.Submitter && b.ID == o.BatchOrID() })
 		if i < 0 && len(batches) == wire.MaxOverviewNames {
@@ -199,7 +199,7 @@ func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders in
 
 		b := &batches[i]
 		b.Count++
-		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EndedOrExpiredAt(s.Now))
+		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EndedOrExpiredAt(f.Now))
 		if o.Code == wire.OrderNotAllowed {
 			b.NotAllowed++
 		}
@@ -237,6 +237,6 @@ func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders in
 }
 
 // PausedBatches returns the batches that wait for silent machines, the latest first.
-func (s Finder) PausedBatches(ctx context.Context) ([]wire.Batch, error) {
-	return s.Orders.Batches(ctx, store.BatchFilter{Paused: true, Limit: wire.MaxPausedBatches, Now: s.Now}, s.By)
+func (f Finder) PausedBatches(ctx context.Context) ([]wire.Batch, error) {
+	return f.Orders.Batches(ctx, store.BatchFilter{Paused: true, Limit: wire.MaxPausedBatches, Now: f.Now}, f.By)
 }

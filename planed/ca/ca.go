@@ -202,37 +202,37 @@ type Authority struct {
 
 // ServerCertificate returns the chain that the server presents. It includes the root,
 // because fleet looks for the pinned root in the chain at the first login.
-func (s *Authority) ServerCertificate() (*tls.Certificate, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (a *Authority) ServerCertificate() (*tls.Certificate, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 
-	now := s.Now()
-	if s.cachedServerCert != nil && s.cachedServerCert.Leaf.NotAfter.Sub(now) > leafLifetime-leafRenewalMargin && now.After(s.cachedServerCert.Leaf.NotBefore) {
-		return s.cachedServerCert, nil
+	now := a.Now()
+	if a.cachedServerCert != nil && a.cachedServerCert.Leaf.NotAfter.Sub(now) > leafLifetime-leafRenewalMargin && now.After(a.cachedServerCert.Leaf.NotBefore) {
+		return a.cachedServerCert, nil
 	}
 
-	leaf, err := s.issueServerCert(now)
+	leaf, err := a.issueServerCert(now)
 	if err != nil {
 		return nil, fmt.Errorf("cannot issue the server certificate: %w", err)
 	}
 
-	s.cachedServerCert = leaf
+	a.cachedServerCert = leaf
 	return leaf, nil
 }
 
 // VerifiableByHintedRoot reports whether a client that sends this hint (cahint.ALPNForKeyID) can verify ServerCertificate.
-func (s *Authority) VerifiableByHintedRoot(hint string) bool {
+func (a *Authority) VerifiableByHintedRoot(hint string) bool {
 	issuedByIt := func(c *x509.Certificate) bool { return cahint.ALPNForKeyID(c.AuthorityKeyId) == hint }
-	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.CrossSignedIntermediates, issuedByIt)
+	return hint == cahint.Any || issuedByIt(a.Intermediate) || slices.ContainsFunc(a.CrossSignedIntermediates, issuedByIt)
 }
 
 // leafTemplate returns a certificate template that expires no later than the intermediate.
-func (s *Authority) leafTemplate(name string, from, until time.Time, use x509.ExtKeyUsage) *x509.Certificate {
-	if from.Before(s.Intermediate.NotBefore) {
-		from = s.Intermediate.NotBefore
+func (a *Authority) leafTemplate(name string, from, until time.Time, use x509.ExtKeyUsage) *x509.Certificate {
+	if from.Before(a.Intermediate.NotBefore) {
+		from = a.Intermediate.NotBefore
 	}
-	if until.After(s.Intermediate.NotAfter) {
-		until = s.Intermediate.NotAfter
+	if until.After(a.Intermediate.NotAfter) {
+		until = a.Intermediate.NotAfter
 	}
 
 	return &x509.Certificate{
@@ -246,14 +246,14 @@ func (s *Authority) leafTemplate(name string, from, until time.Time, use x509.Ex
 	}
 }
 
-func (s *Authority) issueServerCert(now time.Time) (*tls.Certificate, error) {
+func (a *Authority) issueServerCert(now time.Time) (*tls.Certificate, error) {
 	key, err := NewKey()
 	if err != nil {
 		return nil, err
 	}
 
-	tmpl := s.leafTemplate("fleet plane", now.Add(-backdate), now.Add(leafLifetime), x509.ExtKeyUsageServerAuth)
-	for _, at := range append([]string{s.PlaneURL}, s.ExtraURLs...) {
+	tmpl := a.leafTemplate("fleet plane", now.Add(-backdate), now.Add(leafLifetime), x509.ExtKeyUsageServerAuth)
+	for _, at := range append([]string{a.PlaneURL}, a.ExtraURLs...) {
 		u, err := url.Parse(at)
 		if err != nil {
 			return nil, err
@@ -266,13 +266,13 @@ func (s *Authority) issueServerCert(now time.Time) (*tls.Certificate, error) {
 		}
 	}
 
-	cert, err := issue(tmpl, s.Intermediate, key.Public(), s.IntermediateKey)
+	cert, err := issue(tmpl, a.Intermediate, key.Public(), a.IntermediateKey)
 	if err != nil {
 		return nil, err
 	}
 
-	c := &tls.Certificate{Certificate: [][]byte{cert.Raw, s.Intermediate.Raw}, PrivateKey: key, Leaf: cert}
-	for _, more := range append(append(slices.Clone(s.CrossSignedIntermediates), s.Root), s.ExtraRoots...) {
+	c := &tls.Certificate{Certificate: [][]byte{cert.Raw, a.Intermediate.Raw}, PrivateKey: key, Leaf: cert}
+	for _, more := range append(append(slices.Clone(a.CrossSignedIntermediates), a.Root), a.ExtraRoots...) {
 		c.Certificate = append(c.Certificate, more.Raw)
 	}
 

@@ -105,14 +105,14 @@ const maxMachineCrossCerts = 2
 // IssueMachineCert issues a certificate for a machine. The certificate expires at the given time, or with the
 // intermediate if that expires earlier. The returned PEM chain holds the machine's certificate, followed by the
 // intermediate and its cross-signed copies.
-func (s *Authority) IssueMachineCert(r CertRequest, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error) {
-	tmpl := s.leafTemplate(machine, now.Add(-machineBackdate), until, x509.ExtKeyUsageClientAuth)
-	tmpl.URIs = []*url.URL{MachineSPIFFEID(s.TrustDomain, machine)}
-	if leaf, err = issue(tmpl, s.Intermediate, r.PublicKey, s.IntermediateKey); err != nil {
+func (a *Authority) IssueMachineCert(r CertRequest, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error) {
+	tmpl := a.leafTemplate(machine, now.Add(-machineBackdate), until, x509.ExtKeyUsageClientAuth)
+	tmpl.URIs = []*url.URL{MachineSPIFFEID(a.TrustDomain, machine)}
+	if leaf, err = issue(tmpl, a.Intermediate, r.PublicKey, a.IntermediateKey); err != nil {
 		return "", nil, fmt.Errorf("cannot issue a machine certificate: %w", err)
 	}
-	chain = string(EncodeCert(leaf)) + string(EncodeCert(s.Intermediate))
-	for _, c := range s.CrossSignedIntermediates[:min(len(s.CrossSignedIntermediates), maxMachineCrossCerts)] {
+	chain = string(EncodeCert(leaf)) + string(EncodeCert(a.Intermediate))
+	for _, c := range a.CrossSignedIntermediates[:min(len(a.CrossSignedIntermediates), maxMachineCrossCerts)] {
 		chain += string(EncodeCert(c))
 	}
 	return chain, leaf, nil
@@ -124,7 +124,7 @@ var errNotMachineCert = errors.New("the certificate does not belong to a machine
 
 // MachineID reads the machine ID from a certificate whose chain was verified for
 // client authentication. It refuses every certificate that Authority.IssueMachineCert would not have issued.
-func (s *Authority) MachineID(c *x509.Certificate, now time.Time) (machine string, err error) {
+func (a *Authority) MachineID(c *x509.Certificate, now time.Time) (machine string, err error) {
 	// Allow only clientAuth. A certificate that also allows serverAuth would let a machine impersonate the
 	// plane.
 	if !slices.Equal(c.ExtKeyUsage, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}) || len(c.UnknownExtKeyUsage) > 0 || c.IsCA {
@@ -136,7 +136,7 @@ func (s *Authority) MachineID(c *x509.Certificate, now time.Time) (machine strin
 
 	u := c.URIs[0]
 	id, ok := strings.CutPrefix(u.Path, spiffeMachinePrefix)
-	if !ok || !wire.IsMachineID(id) || u.String() != MachineSPIFFEID(s.TrustDomain, id).String() {
+	if !ok || !wire.IsMachineID(id) || u.String() != MachineSPIFFEID(a.TrustDomain, id).String() {
 		return "", errNotMachineCert
 	}
 
@@ -149,10 +149,10 @@ func (s *Authority) MachineID(c *x509.Certificate, now time.Time) (machine strin
 }
 
 // TrustedRoots returns the trusted roots, starting with the one in use.
-func (s *Authority) TrustedRoots() []*x509.Certificate {
+func (a *Authority) TrustedRoots() []*x509.Certificate {
 	var out []*x509.Certificate
-	for _, r := range append([]*x509.Certificate{s.Root}, s.ExtraRoots...) {
-		if !slices.ContainsFunc(out, r.Equal) && !slices.ContainsFunc(s.RetiredRoots, r.Equal) {
+	for _, r := range append([]*x509.Certificate{a.Root}, a.ExtraRoots...) {
+		if !slices.ContainsFunc(out, r.Equal) && !slices.ContainsFunc(a.RetiredRoots, r.Equal) {
 			out = append(out, r)
 		}
 	}
@@ -160,15 +160,15 @@ func (s *Authority) TrustedRoots() []*x509.Certificate {
 }
 
 // RootPool returns the trusted roots as a pool for crypto/tls.
-func (s *Authority) RootPool() *x509.CertPool {
+func (a *Authority) RootPool() *x509.CertPool {
 	p := x509.NewCertPool()
-	for _, r := range s.TrustedRoots() {
+	for _, r := range a.TrustedRoots() {
 		p.AddCert(r)
 	}
-	if len(s.CrossSignedIntermediates) > 0 {
+	if len(a.CrossSignedIntermediates) > 0 {
 		// Trust the intermediate itself too. A machine presents the chain that it received with its
 		// certificate, and the root of that chain may have been replaced since.
-		p.AddCert(s.Intermediate)
+		p.AddCert(a.Intermediate)
 	}
 	return p
 }
@@ -178,7 +178,7 @@ const bundleRefresh = time.Hour
 
 // TrustBundle returns the trust bundle in the format of SPIFFE bundle endpoints (SPIFFE Trust Domain and Bundle,
 // section 4). It is a JWK set with one key per root CA. The key's "x5c" field holds the root certificate.
-func (s *Authority) TrustBundle() ([]byte, error) {
+func (a *Authority) TrustBundle() ([]byte, error) {
 	type jwk struct {
 		Use string   `json:"use"`
 		Kty string   `json:"kty"`
@@ -194,7 +194,7 @@ func (s *Authority) TrustBundle() ([]byte, error) {
 		Refresh  int64 `json:"spiffe_refresh_hint"`
 	}{Refresh: int64(bundleRefresh.Seconds())}
 
-	for _, c := range s.TrustedRoots() {
+	for _, c := range a.TrustedRoots() {
 		pub, ok := c.PublicKey.(*ecdsa.PublicKey)
 		if !ok {
 			return nil, errors.New("cannot create the trust bundle: a root CA's key is not ECDSA")

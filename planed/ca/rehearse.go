@@ -13,18 +13,18 @@ import (
 
 // SelfTest tests the CA. It issues a throwaway server certificate and machine certificate, and verifies both against
 // the given roots.
-func (s *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
+func (a *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
 	pool := x509.NewCertPool()
 	for _, r := range roots {
 		pool.AddCert(r)
 	}
 
-	leaf, err := s.issueServerCert(now)
+	leaf, err := a.issueServerCert(now)
 	if err != nil {
 		return err
 	}
 
-	u, err := url.Parse(s.PlaneURL)
+	u, err := url.Parse(a.PlaneURL)
 	if err != nil {
 		return err
 	}
@@ -39,13 +39,13 @@ func (s *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
 	}
 
 	id := wire.NewMachineID()
-	_, c, err := s.IssueMachineCert(CertRequest{PublicKey: &key.PublicKey}, id, now, now.Add(time.Hour))
+	_, c, err := a.IssueMachineCert(CertRequest{PublicKey: &key.PublicKey}, id, now, now.Add(time.Hour))
 	if err != nil {
 		return err
 	}
 
-	own := &tls.Certificate{Certificate: [][]byte{c.Raw, s.Intermediate.Raw}, Leaf: c}
-	for _, more := range s.CrossSignedIntermediates {
+	own := &tls.Certificate{Certificate: [][]byte{c.Raw, a.Intermediate.Raw}, Leaf: c}
+	for _, more := range a.CrossSignedIntermediates {
 		own.Certificate = append(own.Certificate, more.Raw)
 	}
 
@@ -55,7 +55,7 @@ func (s *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
 	if verifyChain(own, pool, "", x509.ExtKeyUsageServerAuth, now) == nil {
 		return errors.New("a machine certificate would be accepted as a server certificate")
 	}
-	if got, err := s.MachineID(c, now); err != nil || got != id {
+	if got, err := a.MachineID(c, now); err != nil || got != id {
 		return errors.New("a machine certificate does not contain the machine ID")
 	}
 
@@ -78,7 +78,7 @@ func verifyChain(c *tls.Certificate, roots *x509.CertPool, host string, use x509
 // RehearseRootRotation creates a root and an intermediate in memory and simulates switching to them. While both
 // roots are trusted, certificates issued under either must be accepted. While only the current root is
 // trusted, certificates issued under the new root must be refused.
-func (s *Authority) RehearseRootRotation(now time.Time) error {
+func (a *Authority) RehearseRootRotation(now time.Time) error {
 	rootKey, err := NewKey()
 	if err != nil {
 		return err
@@ -99,15 +99,15 @@ func (s *Authority) RehearseRootRotation(now time.Time) error {
 		return err
 	}
 
-	next := &Authority{Root: root, Intermediate: inter, IntermediateKey: key, PlaneURL: s.PlaneURL, Now: s.Now,
-		TrustDomain: s.TrustDomain, ExtraRoots: s.TrustedRoots()}
-	for _, side := range []*Authority{s, next} {
+	next := &Authority{Root: root, Intermediate: inter, IntermediateKey: key, PlaneURL: a.PlaneURL, Now: a.Now,
+		TrustDomain: a.TrustDomain, ExtraRoots: a.TrustedRoots()}
+	for _, side := range []*Authority{a, next} {
 		if err := side.SelfTest(now, next.TrustedRoots()...); err != nil {
 			return fmt.Errorf("cannot verify certificates while both roots are trusted: %w", err)
 		}
 	}
 
-	if next.SelfTest(now, s.TrustedRoots()...) == nil {
+	if next.SelfTest(now, a.TrustedRoots()...) == nil {
 		return errors.New("certificates from the new root unexpectedly verify against the current root")
 	}
 

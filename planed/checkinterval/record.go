@@ -53,64 +53,64 @@ func parsePacerState(b []byte) (r pacerState, ok bool) {
 	return r, ok && r.longestInterval() > 0
 }
 
-func (r pacerState) longestInterval() (d time.Duration) {
-	for _, s := range r.SentIntervals {
+func (p pacerState) longestInterval() (d time.Duration) {
+	for _, s := range p.SentIntervals {
 		d = max(d, s.Interval)
 	}
 	return d
 }
 
-func (r pacerState) pace(interval time.Duration) *machine.Pace {
-	return &machine.Pace{CheckInInterval: interval, LongestInterval: r.longestInterval(), AlreadyAbsent: r.AbsentBefore, OverloadGrace: r.OverloadGrace}
+func (p pacerState) pace(interval time.Duration) *machine.Pace {
+	return &machine.Pace{CheckInInterval: interval, LongestInterval: p.longestInterval(), AlreadyAbsent: p.AbsentBefore, OverloadGrace: p.OverloadGrace}
 }
 
 // presenceCutoff returns the cutoff for presence under r: machines that last checked in before the cutoff are absent.
-func (r pacerState) presenceCutoff(f stepInputs) machine.PresenceAdjustment {
+func (p pacerState) presenceCutoff(f stepInputs) machine.PresenceAdjustment {
 	f.policy.LivePace = new(atomic.Pointer[machine.Pace])
-	f.policy.LivePace.Store(r.pace(f.nextInterval))
+	f.policy.LivePace.Store(p.pace(f.nextInterval))
 	return machine.PresenceAdjustment{LastCheckInCutoff: f.policy.PresenceCutoff(f.now, f.epoch).UTC(), AdjustedAt: f.now}
 }
 
-// extendOverloadGrace merges c into r.OverloadGrace, the grace period during which machines are not marked absent.
-func (r *pacerState) extendOverloadGrace(c machine.PresenceAdjustment) {
-	if r.OverloadGrace.AdjustedAt.IsZero() || c.LastCheckInCutoff.Before(r.OverloadGrace.LastCheckInCutoff) {
-		r.OverloadGrace.LastCheckInCutoff = c.LastCheckInCutoff
+// extendOverloadGrace merges c into p.OverloadGrace, the grace period during which machines are not marked absent.
+func (p *pacerState) extendOverloadGrace(c machine.PresenceAdjustment) {
+	if p.OverloadGrace.AdjustedAt.IsZero() || c.LastCheckInCutoff.Before(p.OverloadGrace.LastCheckInCutoff) {
+		p.OverloadGrace.LastCheckInCutoff = c.LastCheckInCutoff
 	}
-	r.OverloadGrace.AdjustedAt = later(r.OverloadGrace.AdjustedAt, c.AdjustedAt)
+	p.OverloadGrace.AdjustedAt = later(p.OverloadGrace.AdjustedAt, c.AdjustedAt)
 }
 
-// next returns the next record, computed from r and the inputs f.
-func (r pacerState) next(f stepInputs) pacerState {
-	r.SentIntervals = slices.Clone(r.SentIntervals)
-	if len(r.SentIntervals) == 0 {
-		r.SentIntervals = []sentInterval{{Interval: f.policy.ConfiguredInterval}}
+// next returns the next record, computed from p and the inputs f.
+func (p pacerState) next(f stepInputs) pacerState {
+	p.SentIntervals = slices.Clone(p.SentIntervals)
+	if len(p.SentIntervals) == 0 {
+		p.SentIntervals = []sentInterval{{Interval: f.policy.ConfiguredInterval}}
 	}
-	silence := f.policy.AbsenceTimeoutFor(r.longestInterval())
-	r.clearFutureTimes(f.now.Add(f.policy.MinInterval() + time.Minute))
+	silence := f.policy.AbsenceTimeoutFor(p.longestInterval())
+	p.clearFutureTimes(f.now.Add(f.policy.MinInterval() + time.Minute))
 
 	// When the plane starts, give machines the same grace period as after overload. They then stay present even
 	// if the plane stops again before their next check-in.
-	if f.epoch.StoreOpenedAt.After(r.EpochOpenedAt) {
-		if up := later(f.epoch.DowntimeStartedAt, later(f.lastStepAt, r.OverloadGrace.AdjustedAt)); !up.IsZero() {
-			r.DowntimeSinceGrace += max(0, f.epoch.StoreOpenedAt.Sub(up))
+	if f.epoch.StoreOpenedAt.After(p.EpochOpenedAt) {
+		if up := later(f.epoch.DowntimeStartedAt, later(f.lastStepAt, p.OverloadGrace.AdjustedAt)); !up.IsZero() {
+			p.DowntimeSinceGrace += max(0, f.epoch.StoreOpenedAt.Sub(up))
 		}
-		r.EpochOpenedAt, f.overloadedSinceStep = f.epoch.StoreOpenedAt.UTC(), true
-		if f.epoch.DowntimeStartedAt.Before(r.AbsentBefore.AdjustedAt.Add(-time.Minute)) { // the store was restored from an older backup
-			r.AbsentBefore = machine.PresenceAdjustment{}
+		p.EpochOpenedAt, f.overloadedSinceStep = f.epoch.StoreOpenedAt.UTC(), true
+		if f.epoch.DowntimeStartedAt.Before(p.AbsentBefore.AdjustedAt.Add(-time.Minute)) { // the store was restored from an older backup
+			p.AbsentBefore = machine.PresenceAdjustment{}
 		}
 	}
 	if f.overloadedSinceStep && !f.noMachines {
-		r.extendOverloadGrace(r.presenceCutoff(f))
-		r.OverloadGrace.LastCheckInCutoff = later(r.OverloadGrace.LastCheckInCutoff, f.now.Add(-r.DowntimeSinceGrace-maxGraceFactor*silence))
-	} else if f.now.Sub(r.OverloadGrace.AdjustedAt) > silence {
-		r.OverloadGrace, r.DowntimeSinceGrace = machine.PresenceAdjustment{}, 0
+		p.extendOverloadGrace(p.presenceCutoff(f))
+		p.OverloadGrace.LastCheckInCutoff = later(p.OverloadGrace.LastCheckInCutoff, f.now.Add(-p.DowntimeSinceGrace-maxGraceFactor*silence))
+	} else if f.now.Sub(p.OverloadGrace.AdjustedAt) > silence {
+		p.OverloadGrace, p.DowntimeSinceGrace = machine.PresenceAdjustment{}, 0
 	}
 	if f.policy.AbsenceTimeoutFor(f.nextInterval) > silence {
-		r.AbsentBefore = r.presenceCutoff(f)
+		p.AbsentBefore = p.presenceCutoff(f)
 	}
 
 	kept := []sentInterval{{Interval: f.nextInterval}}
-	for _, s := range r.SentIntervals {
+	for _, s := range p.SentIntervals {
 		if s.Interval == f.nextInterval {
 			continue
 		}
@@ -119,8 +119,8 @@ func (r pacerState) next(f stepInputs) pacerState {
 		}
 
 		since := s.SendingEndedAt
-		if r.OverloadGrace.LastCheckInCutoff.Before(s.SendingEndedAt) { // a machine whose check-ins were rejected may still use the old interval
-			since = later(since, r.OverloadGrace.AdjustedAt)
+		if p.OverloadGrace.LastCheckInCutoff.Before(s.SendingEndedAt) { // a machine whose check-ins were rejected may still use the old interval
+			since = later(since, p.OverloadGrace.AdjustedAt)
 		}
 
 		known := slices.ContainsFunc(kept, func(k sentInterval) bool { return k.Interval == s.Interval })
@@ -128,26 +128,26 @@ func (r pacerState) next(f stepInputs) pacerState {
 			kept = append(kept, s)
 		}
 	}
-	r.SentIntervals = kept
-	return r
+	p.SentIntervals = kept
+	return p
 }
 
-// clearFutureTimes clears each time in r that is later than limit. Such a time means that the clock was set back.
-func (r *pacerState) clearFutureTimes(limit time.Time) {
-	for _, c := range []*machine.PresenceAdjustment{&r.AbsentBefore, &r.OverloadGrace} {
+// clearFutureTimes clears each time in p that is later than limit. Such a time means that the clock was set back.
+func (p *pacerState) clearFutureTimes(limit time.Time) {
+	for _, c := range []*machine.PresenceAdjustment{&p.AbsentBefore, &p.OverloadGrace} {
 		if c.AdjustedAt.After(limit) {
 			*c = machine.PresenceAdjustment{}
 		}
 	}
 
-	for i := range r.SentIntervals {
-		if r.SentIntervals[i].SendingEndedAt.After(limit) {
-			r.SentIntervals[i].SendingEndedAt = time.Time{}
+	for i := range p.SentIntervals {
+		if p.SentIntervals[i].SendingEndedAt.After(limit) {
+			p.SentIntervals[i].SendingEndedAt = time.Time{}
 		}
 	}
 
-	if r.EpochOpenedAt.After(limit) {
-		r.EpochOpenedAt = time.Time{}
+	if p.EpochOpenedAt.After(limit) {
+		p.EpochOpenedAt = time.Time{}
 	}
 }
 

@@ -78,11 +78,11 @@ func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto
 // Install installs the intermediate in the data directory. It writes the certificate under a temporary name, then
 // writes the key, and then renames the certificate. If a crash prevents the rename, installStagedIntermediate() completes it the
 // next time the authority is read.
-func (r *PendingIntermediate) Install(dir string) error {
-	if err := durable.WriteFile(filepath.Join(dir, fileStagedIntermediate), ca.EncodeCert(r.Certificate), 0o644); err != nil {
+func (i *PendingIntermediate) Install(dir string) error {
+	if err := durable.WriteFile(filepath.Join(dir, fileStagedIntermediate), ca.EncodeCert(i.Certificate), 0o644); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(dir, fileIntermediateKey), r.keyFileContent, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, fileIntermediateKey), i.keyFileContent, 0o600); err != nil {
 		return err
 	}
 	return durable.Rename(filepath.Join(dir, fileStagedIntermediate), filepath.Join(dir, fileIntermediate))
@@ -99,8 +99,8 @@ func NextRootKey(ctx context.Context, dir string, next *x509.Certificate) crypto
 
 // CrossSignWithNextRoot has the next root certify the new intermediate too, so that its rotation can continue. Call it
 // before Install, and only if the old intermediate no longer works.
-func (r *PendingIntermediate) CrossSignWithNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
-	cross, err := ca.CrossSign(r.Certificate, next, key, now)
+func (i *PendingIntermediate) CrossSignWithNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
+	cross, err := ca.CrossSign(i.Certificate, next, key, now)
 	if err != nil {
 		return err
 	}

@@ -109,49 +109,49 @@ func tokensToAdopt(s rotation.State, found FileTokens, pool []*token, edited boo
 }
 
 // ReadLocalValues implements rotation.SharedSetting. If the files are outdated, it returns the plane's current tokens instead.
-func (m SharedSetting) ReadLocalValues() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
+func (ss SharedSetting) ReadLocalValues() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
 	ctx := context.Background()
-	found, err := m.ReadFiles()
+	found, err := ss.ReadFiles()
 	if err != nil {
 		return primary, nil, nil, err
 	}
 
-	s, err := m.Store.RotationState(ctx, wire.MaterialGate)
+	s, err := ss.Store.RotationState(ctx, wire.MaterialGate)
 	if err != nil {
 		return primary, nil, nil, err
 	}
 
-	held := m.loadedTokens()
-	pool, err := m.TokenPool.addAndPrune(ctx, s, append(held.tokens(), found.tokens()...))
+	held := ss.loadedTokens()
+	pool, err := ss.TokenPool.addAndPrune(ctx, s, append(held.tokens(), found.tokens()...))
 	if err != nil {
 		return primary, nil, nil, err
 	}
 
-	edited := m.wasEditedExternally(s, found, held)
+	edited := ss.wasEditedExternally(s, found, held)
 	use := tokensToAdopt(s, found, pool, edited)
 	if use.primary == nil {
 		return primary, nil, nil, fmt.Errorf(
 			"version %d of the gate token in %s was retired, and the current one is lost; replace the file with one from planed gate new --version %d",
-			found.primary.version, m.primaryPath, s.HighestVersion+1)
+			found.primary.version, ss.primaryPath, s.HighestVersion+1)
 	}
 
-	m.lastRevert.Store(nil)
+	ss.lastRevert.Store(nil)
 	if edited && (found.hasRetiredToken(s) || found.hasOnlyOldToken(s)) {
-		m.warnFilesReverted(s, found)
+		ss.warnFilesReverted(s, found)
 	} else if !use.hasSameTokens(found) {
-		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
+		ss.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
 			"found", found.primary.version, "current", s.TargetVersion())
 	}
 
 	primary, secondary = use.VersionDigests()
-	return primary, secondary, func() { m.SetLoadedTokens(found) }, nil
+	return primary, secondary, func() { ss.SetLoadedTokens(found) }, nil
 }
 
 // wasEditedExternally reports whether someone other than the plane changed the files since it held their tokens.
-func (m SharedSetting) wasEditedExternally(s rotation.State, found, held FileTokens) bool {
+func (ss SharedSetting) wasEditedExternally(s rotation.State, found, held FileTokens) bool {
 	switch {
 	case held.primary == nil: // the process is starting
-		return !m.IsReplica
+		return !ss.IsReplica
 	case found.hasSameTokens(held):
 		return false
 	case held.needsRewrite: // the plane could not write the files, so only the end of a manual rotation counts
@@ -160,33 +160,33 @@ func (m SharedSetting) wasEditedExternally(s rotation.State, found, held FileTok
 	return true
 }
 
-func (m SharedSetting) warnFilesReverted(s rotation.State, found FileTokens) {
-	if !m.FilesRecentlyReverted() {
+func (ss SharedSetting) warnFilesReverted(s rotation.State, found FileTokens) {
+	if !ss.FilesRecentlyReverted() {
 		message := "the gate token file was reverted to a retired version; keeping the current token"
 		if found.primary != nil && found.primary.version == s.CurrentVersion && isRetired(s, found.primary) {
 			message = "the gate token file has a new value under the current version; keeping the current token until the version is raised"
 		}
-		m.Log.Warn(message, "file", m.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
+		ss.Log.Warn(message, "file", ss.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
 	}
-	m.lastRevert.Store(&fileRevert{at: time.Now(), highestVersion: s.HighestVersion})
+	ss.lastRevert.Store(&fileRevert{at: time.Now(), highestVersion: s.HighestVersion})
 }
 
 // PrepareVersion implements rotation.SharedSetting. It prefers a token that an operator has put into the files. All replicas
 // choose the token that reached the pool first.
-func (m SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, error) {
-	found, err := m.ReadFiles()
+func (ss SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, error) {
+	found, err := ss.ReadFiles()
 	if err != nil {
 		return rotation.VersionDigest{}, err
 	}
 
-	made, err := m.TokenPool.addIfAbsent(context.Background(), cmp.Or(found.byVersion(version), &token{version, secret.New(prefix)}))
+	made, err := ss.TokenPool.addIfAbsent(context.Background(), cmp.Or(found.byVersion(version), &token{version, secret.New(prefix)}))
 	if err != nil {
 		return rotation.VersionDigest{}, err
 	}
 
 	// Write the file now, so that a read-only directory stops the rotation while it can still be aborted.
 	if found.byVersion(version) == nil && cmp.Or(found.secondary, made).version <= version {
-		err = writeToken(m.secondaryPath, made)
+		err = writeToken(ss.secondaryPath, made)
 	}
 
 	return made.versionDigest(), err
@@ -194,9 +194,9 @@ func (m SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, er
 
 // FetchRequiredValues implements rotation.Follower. A plane that cannot write its files still accepts the right tokens.
 // The write error surfaces later, when EraseAllExcept runs.
-func (m SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
-	held := m.loadedTokens()
-	pool, err := m.TokenPool.addAndPrune(ctx, s, held.tokens())
+func (ss SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
+	held := ss.loadedTokens()
+	pool, err := ss.TokenPool.addAndPrune(ctx, s, held.tokens())
 	if err != nil {
 		return err
 	}
@@ -206,37 +206,37 @@ func (m SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.State
 		return errors.New("no replica has shared the current gate token")
 	}
 
-	found, _ := m.ReadFiles() // unreadable files count as empty
+	found, _ := ss.ReadFiles() // unreadable files count as empty
 	reverted := !held.needsRewrite && !found.hasSameTokens(held) && found.hasRetiredToken(s)
 	if reverted {
-		m.warnFilesReverted(s, found)
+		ss.warnFilesReverted(s, found)
 	} else if want.hasSameTokens(held) {
 		return nil
 	}
 
 	if found.hasVersionNewerThan(s) {
 		want.needsRewrite = true // an operator has added a new token, but has not reloaded the plane yet
-	} else if err := m.writeFiles(want); err != nil {
-		m.Log.Error("cannot write the gate token", "error", err.Error())
+	} else if err := ss.writeFiles(want); err != nil {
+		ss.Log.Error("cannot write the gate token", "error", err.Error())
 		want.needsRewrite = true
 	}
 
-	m.SetLoadedTokens(want)
+	ss.SetLoadedTokens(want)
 	return nil
 }
 
 // VerifyRefused verifies that the plane rejects a retired token by sending a test request with it. A token that has
 // already been erased needs no test, because the plane accepts only tokens that it holds.
-func (m SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
-	t := m.loadedTokens().byVersion(retired)
+func (ss SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
+	t := ss.loadedTokens().byVersion(retired)
 	if t == nil {
 		return nil
 	}
 
 	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
 	// token would pass this test.
-	if good, ok := m.TargetToken(); ok {
-		refused, err := m.TestTokenRefused(ctx, good.Value)
+	if good, ok := ss.TargetToken(); ok {
+		refused, err := ss.TestTokenRefused(ctx, good.Value)
 		if err != nil {
 			return err
 		}
@@ -245,7 +245,7 @@ func (m SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
 		}
 	}
 
-	refused, err := m.TestTokenRefused(ctx, t.value.Reveal())
+	refused, err := ss.TestTokenRefused(ctx, t.value.Reveal())
 	if err != nil {
 		return err
 	}

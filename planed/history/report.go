@@ -55,23 +55,23 @@ func SnapshotOf(row *machine.Row) MachineSnapshot {
 }
 
 // Differs reports whether the change to a later report is an event.
-func (r MachineSnapshot) Differs(later MachineSnapshot) bool {
-	return r.hasJoined != later.hasJoined || r.agentVersionChanged(later) || r.hasNewAgentRollback(later) || r.pluginsChanged(later) ||
-		!maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
+func (s MachineSnapshot) Differs(later MachineSnapshot) bool {
+	return s.hasJoined != later.hasJoined || s.agentVersionChanged(later) || s.hasNewAgentRollback(later) || s.pluginsChanged(later) ||
+		!maps.Equal(s.versionByRelease, later.versionByRelease) || !maps.Equal(s.problemDetailByKind, later.problemDetailByKind)
 }
 
 // agentVersionChanged is false for a machine's first check-in.
-func (r MachineSnapshot) agentVersionChanged(later MachineSnapshot) bool {
-	return r.agentVersion != "" && r.agentVersion != later.agentVersion
+func (s MachineSnapshot) agentVersionChanged(later MachineSnapshot) bool {
+	return s.agentVersion != "" && s.agentVersion != later.agentVersion
 }
 
 // pluginsChanged is false for a machine's first check-in.
-func (r MachineSnapshot) pluginsChanged(later MachineSnapshot) bool {
-	return r.agentVersion != "" && !maps.Equal(r.pluginByName, later.pluginByName)
+func (s MachineSnapshot) pluginsChanged(later MachineSnapshot) bool {
+	return s.agentVersion != "" && !maps.Equal(s.pluginByName, later.pluginByName)
 }
 
-func (r MachineSnapshot) hasNewAgentRollback(later MachineSnapshot) bool {
-	return later.agentRollbackReason != "" && later.agentRollbackReason != r.agentRollbackReason
+func (s MachineSnapshot) hasNewAgentRollback(later MachineSnapshot) bool {
+	return later.agentRollbackReason != "" && later.agentRollbackReason != s.agentRollbackReason
 }
 
 // RecordFailedInstall adds an order that has just ended, if it has failed to install a version of a release or of the agent.

@@ -15,39 +15,39 @@ const maxAuditedSigners = 16
 
 // recordSigners stores the signers of a check-in. A machine that cannot say which keys it accepts may still accept those that
 // it reported before, so they stay.
-func (t *Reported) recordSigners(b *wire.CheckBody) {
+func (r *Reported) recordSigners(b *wire.CheckBody) {
 	reported := validFingerprints(b.SignerFingerprints)
 	if len(reported) == 0 && !isSignerListComplete(b) {
-		if t.SignerKinds != nil || b.SignerKinds != nil {
-			t.SignerKinds = signerKindsOf(t.Signers, t.SignerKinds)
-			t.SignerKinds.Incomplete = true
+		if r.SignerKinds != nil || b.SignerKinds != nil {
+			r.SignerKinds = signerKindsOf(r.Signers, r.SignerKinds)
+			r.SignerKinds.Incomplete = true
 		}
 		return
 	}
 
-	t.Signers = reported
-	t.SignerKinds = nil
+	r.Signers = reported
+	r.SignerKinds = nil
 	if b.SignerKinds != nil {
-		t.SignerKinds = signerKindsOf(reported, b.SignerKinds)
-		t.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.SignerFingerprints) > wire.MaxReportedSigners
+		r.SignerKinds = signerKindsOf(reported, b.SignerKinds)
+		r.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.SignerFingerprints) > wire.MaxReportedSigners
 		if team := b.SignerKinds.TeamReport; team != nil && team.WithinSizeLimits() {
-			t.SignerKinds.TeamReport = team
+			r.SignerKinds.TeamReport = team
 		}
 	}
 }
 
 // hasNewerMemberList reports whether the machine got a member list since an earlier report. A list in the first report came with
 // the machine's bundle.
-func (t *Reported) hasNewerMemberList(before *Reported) bool {
-	return before.SignerKinds != nil && t.memberListNumber() > before.memberListNumber()
+func (r *Reported) hasNewerMemberList(before *Reported) bool {
+	return before.SignerKinds != nil && r.memberListNumber() > before.memberListNumber()
 }
 
 // memberListNumber returns the number of the machine's member list, or -1 if it reports none.
-func (t *Reported) memberListNumber() int64 {
-	if t.SignerKinds == nil || t.SignerKinds.TeamReport == nil {
+func (r *Reported) memberListNumber() int64 {
+	if r.SignerKinds == nil || r.SignerKinds.TeamReport == nil {
 		return -1
 	}
-	return t.SignerKinds.TeamReport.ListNumber
+	return r.SignerKinds.TeamReport.ListNumber
 }
 
 // isSignerListComplete reports whether a check-in without signers means that the machine has none.

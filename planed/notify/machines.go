@@ -31,11 +31,11 @@ const (
 )
 
 // messageTopic returns message.topic for one kind of problem.
-func (t problem) messageTopic() problem {
-	if t == newFailingCheck {
+func (p problem) messageTopic() problem {
+	if p == newFailingCheck {
 		return unhealthy
 	}
-	return t
+	return p
 }
 
 // selectionByProblem maps each kind of problem to the selection that finds the affected machines. Notifier.stuckMachines

@@ -139,7 +139,7 @@ func (o *Order) SubmittedBy(by machine.Requester) bool {
 
 // EffectivePerson returns the user whose permissions apply to the order: the colleague who added it, or else the given
 // Order.Submitter.
-func (x Extra) EffectivePerson(submitter string) string { return cmp.Or(x.AddedByColleague, submitter) }
+func (e Extra) EffectivePerson(submitter string) string { return cmp.Or(e.AddedByColleague, submitter) }
 
 // actorUnlessSubmitter returns the Extra.Actor of an order in the submitter's batch.
 func actorUnlessSubmitter(submitter string, by machine.Requester) string {

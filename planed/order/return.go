@@ -60,14 +60,14 @@ func (o *Order) SetReturnCondition(report *wire.OrderReport, r *machine.Row, b *
 
 // AwaitedEvent returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
 // wire.AwaitsCheckIn, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
-func (w ReturnCondition) AwaitedEvent(r *machine.Row, ended time.Time) string {
+func (c ReturnCondition) AwaitedEvent(r *machine.Row, ended time.Time) string {
 	stopped := r.Reported.SaidLifecycle == wire.ReportedStopping
 	switch {
 	case stopped && r.Reported.StopReason == wire.ReasonUninstall:
-	case stopped && r.Reported.StopReason != wire.ReasonReboot && w.OptionalIfPoweredOff:
-	case w.ShutdownPending && bootID(r) == w.BootIDBeforeShutdown && r.LastCheckIn.Sub(ended) < shutdownCancelledAfter:
+	case stopped && r.Reported.StopReason != wire.ReasonReboot && c.OptionalIfPoweredOff:
+	case c.ShutdownPending && bootID(r) == c.BootIDBeforeShutdown && r.LastCheckIn.Sub(ended) < shutdownCancelledAfter:
 		return wire.AwaitsBoot
-	case r.LastCheckIn.Before(w.MustBeUpAt), stopped && r.Reported.LifecycleSince.Before(w.MustBeUpAt.Add(maxShutdownDuration)):
+	case r.LastCheckIn.Before(c.MustBeUpAt), stopped && r.Reported.LifecycleSince.Before(c.MustBeUpAt.Add(maxShutdownDuration)):
 		return wire.AwaitsCheckIn
 	}
 	return ""

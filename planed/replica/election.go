@@ -25,31 +25,31 @@ type leaderRecord struct {
 
 // TryLead makes this replica the leader if there is no live leader. It returns the term, a number that grows
 // with each change of leader. It returns 0 if another replica leads or the leader is unknown.
-func (d *Election) TryLead(ctx context.Context) (term int64) {
-	me := d.Instance.ReplicaStatuses()[0]
+func (e *Election) TryLead(ctx context.Context) (term int64) {
+	me := e.Instance.ReplicaStatuses()[0]
 	if me.State != admin.ReplicaServing {
 		return 0
 	}
 
-	h, err := Update(ctx, d.Instance.Shared, "duty/"+d.TaskName, func(h *leaderRecord) bool {
-		if h.Process == processID(me) || d.isProcessAlive(ctx, h.Process) {
+	h, err := Update(ctx, e.Instance.Shared, "duty/"+e.TaskName, func(h *leaderRecord) bool {
+		if h.Process == processID(me) || e.isProcessAlive(ctx, h.Process) {
 			return false
 		}
-		h.Process, h.Term = processID(me), max(h.Term, d.lastLedTerm)+1
+		h.Process, h.Term = processID(me), max(h.Term, e.lastLedTerm)+1
 		return true
 	})
 	if err != nil || h.Process != processID(me) {
 		return 0
 	}
 
-	d.lastLedTerm = h.Term
+	e.lastLedTerm = h.Term
 	return h.Term
 }
 
 // isProcessAlive reports whether the replica process "holder" may still be running. It reloads the status reports first,
 // because a recently started process is missing from the cached ones.
-func (d *Election) isProcessAlive(ctx context.Context, holder string) bool {
-	reports, _, err := d.Instance.readReports(ctx)
+func (e *Election) isProcessAlive(ctx context.Context, holder string) bool {
+	reports, _, err := e.Instance.readReports(ctx)
 	if err != nil {
 		return true
 	}
@@ -57,20 +57,20 @@ func (d *Election) isProcessAlive(ctx context.Context, holder string) bool {
 }
 
 // LoadState returns the progress that a leader last saved, or nil.
-func (d *Election) LoadState(ctx context.Context) ([]byte, error) {
-	r, err := d.Instance.Shared.read(ctx, "notes/"+d.TaskName)
+func (e *Election) LoadState(ctx context.Context) ([]byte, error) {
+	r, err := e.Instance.Shared.read(ctx, "notes/"+e.TaskName)
 	return r.Value, err
 }
 
 // SaveState stores the progress of the task. It fails unless this replica is still the leader in the given term.
-func (d *Election) SaveState(ctx context.Context, term int64, notes []byte) error {
-	r, err := d.Instance.Shared.read(ctx, "notes/"+d.TaskName)
+func (e *Election) SaveState(ctx context.Context, term int64, notes []byte) error {
+	r, err := e.Instance.Shared.read(ctx, "notes/"+e.TaskName)
 	if err != nil {
 		return err
 	}
-	if d.TryLead(ctx) != term {
+	if e.TryLead(ctx) != term {
 		return store.ErrChanged
 	}
 	r.Value = notes
-	return d.Instance.Shared.write(ctx, r)
+	return e.Instance.Shared.write(ctx, r)
 }

@@ -259,17 +259,17 @@ type syncedSetting struct {
 
 // ReadLocalValues implements rotation.SharedSetting. It syncs the local files from the database first, so that the rotation
 // engine never adopts an outdated value.
-func (m syncedSetting) ReadLocalValues() (rotation.VersionDigest, *rotation.VersionDigest, func(), error) {
-	if err := m.files.Pull(context.Background()); err != nil {
+func (ss syncedSetting) ReadLocalValues() (rotation.VersionDigest, *rotation.VersionDigest, func(), error) {
+	if err := ss.files.Pull(context.Background()); err != nil {
 		return rotation.VersionDigest{}, nil, nil, err
 	}
-	return m.SharedSetting.ReadLocalValues()
+	return ss.SharedSetting.ReadLocalValues()
 }
 
 // FetchRequiredValues implements rotation.Follower.
-func (m syncedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
-	err := m.files.Pull(ctx)
-	if inner, ok := m.SharedSetting.(rotation.Follower); ok && err == nil {
+func (ss syncedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
+	err := ss.files.Pull(ctx)
+	if inner, ok := ss.SharedSetting.(rotation.Follower); ok && err == nil {
 		err = inner.FetchRequiredValues(ctx, s)
 	}
 	return err
@@ -277,12 +277,12 @@ func (m syncedSetting) FetchRequiredValues(ctx context.Context, s rotation.State
 
 // EraseAllExcept implements rotation.SharedSetting. After erasing the old version locally, it publishes the changed files, so
 // that they are in the database before the rotation ends.
-func (m syncedSetting) EraseAllExcept(keep int64) error {
-	m.files.mu.Lock()
-	defer m.files.mu.Unlock()
-	if err := m.SharedSetting.EraseAllExcept(keep); err != nil {
-		m.files.lastSynced = nil
+func (ss syncedSetting) EraseAllExcept(keep int64) error {
+	ss.files.mu.Lock()
+	defer ss.files.mu.Unlock()
+	if err := ss.SharedSetting.EraseAllExcept(keep); err != nil {
+		ss.files.lastSynced = nil
 		return err
 	}
-	return m.files.sync(context.Background(), true)
+	return ss.files.sync(context.Background(), true)
 }

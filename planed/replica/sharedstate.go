@@ -77,15 +77,15 @@ func OpenSharedState(ctx context.Context, st store.Replicas, dir string) (*Share
 }
 
 // DeriveKey derives a key for the given purpose. All replicas derive the same key.
-func (b *SharedState) DeriveKey(purpose string) *[32]byte {
-	h := hmac.New(sha256.New, []byte(b.key.Reveal()))
+func (s *SharedState) DeriveKey(purpose string) *[32]byte {
+	h := hmac.New(sha256.New, []byte(s.key.Reveal()))
 	h.Write([]byte(purpose))
 	return (*[32]byte)(h.Sum(nil))
 }
 
-func (b *SharedState) decrypt(r store.SharedRecord) ([]byte, error) {
-	if n := b.aead.NonceSize(); len(r.Value) >= n {
-		if plain, err := b.aead.Open(nil, r.Value[:n], r.Value[n:], []byte(r.Name)); err == nil {
+func (s *SharedState) decrypt(r store.SharedRecord) ([]byte, error) {
+	if n := s.aead.NonceSize(); len(r.Value) >= n {
+		if plain, err := s.aead.Open(nil, r.Value[:n], r.Value[n:], []byte(r.Name)); err == nil {
 			return plain, nil
 		}
 	}
@@ -93,11 +93,11 @@ func (b *SharedState) decrypt(r store.SharedRecord) ([]byte, error) {
 }
 
 // read returns a record with its value decrypted. If the record does not exist, the value is nil.
-func (b *SharedState) read(ctx context.Context, name string) (store.SharedRecord, error) {
-	found, err := b.store.ListShared(ctx, name)
+func (s *SharedState) read(ctx context.Context, name string) (store.SharedRecord, error) {
+	found, err := s.store.ListShared(ctx, name)
 	for _, r := range found {
 		if r.Name == name && err == nil {
-			r.Value, err = b.decrypt(r)
+			r.Value, err = s.decrypt(r)
 			return r, err
 		}
 	}
@@ -105,11 +105,11 @@ func (b *SharedState) read(ctx context.Context, name string) (store.SharedRecord
 }
 
 // write encrypts and stores a record. The name is authenticated too, so records cannot be swapped.
-func (b *SharedState) write(ctx context.Context, r store.SharedRecord) error {
-	nonce := make([]byte, b.aead.NonceSize())
+func (s *SharedState) write(ctx context.Context, r store.SharedRecord) error {
+	nonce := make([]byte, s.aead.NonceSize())
 	rand.Read(nonce)
-	r.Value = b.aead.Seal(nonce, nonce, r.Value, []byte(r.Name))
-	return b.store.PutShared(ctx, r)
+	r.Value = s.aead.Seal(nonce, nonce, r.Value, []byte(r.Name))
+	return s.store.PutShared(ctx, r)
 }
 
 // Update changes a record atomically and returns the new value. The callback reports whether it changed the
@@ -135,9 +135,9 @@ func Update[T any](ctx context.Context, b *SharedState, name string, change func
 }
 
 // ClaimNonce records the use of a nonce, and reports whether this is its first use on any replica.
-func (b *SharedState) ClaimNonce(ctx context.Context, use []byte, expires time.Time) (bool, error) {
+func (s *SharedState) ClaimNonce(ctx context.Context, use []byte, expires time.Time) (bool, error) {
 	const skew = 5 * time.Minute // keep the record after the expiry, because a replica with a slow clock still accepts the nonce
-	err := b.write(ctx, store.SharedRecord{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
+	err := s.write(ctx, store.SharedRecord{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
 	if errors.Is(err, store.ErrChanged) {
 		return false, nil
 	}

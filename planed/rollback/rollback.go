@@ -100,112 +100,112 @@ type issuedReceipt struct {
 
 // CheckReceipt records a rollback if the text is an authentic receipt for a lost entry. It ignores any other text. After an
 // error, the witness must keep its receipt.
-func (w *Detector) CheckReceipt(ctx context.Context, text, witness string) error {
-	r, ok := parseReceipt(w.ReceiptMACKey, text)
-	if !ok || w.wasChecked(text) {
+func (d *Detector) CheckReceipt(ctx context.Context, text, witness string) error {
+	r, ok := parseReceipt(d.ReceiptMACKey, text)
+	if !ok || d.wasChecked(text) {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	contained, err := w.checkAndRecordRollback(ctx, r, witness)
+	contained, err := d.checkAndRecordRollback(ctx, r, witness)
 	if err != nil {
 		return err
 	}
 
 	// Another replica may have issued a newer receipt than this one has. The witness must not trade it for an older one.
-	if old := w.latestReceipt.Load(); contained && old != nil && r.head.Seq > old.head.Seq {
-		w.latestReceipt.CompareAndSwap(old, &issuedReceipt{r, text, old.storeReadAt})
+	if old := d.latestReceipt.Load(); contained && old != nil && r.head.Seq > old.head.Seq {
+		d.latestReceipt.CompareAndSwap(old, &issuedReceipt{r, text, old.storeReadAt})
 	}
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	if w.checkedReceipts == nil || len(w.checkedReceipts) == maxVerified {
-		w.checkedReceipts = map[string]bool{}
+	if d.checkedReceipts == nil || len(d.checkedReceipts) == maxVerified {
+		d.checkedReceipts = map[string]bool{}
 	}
 
-	w.checkedReceipts[text] = true
+	d.checkedReceipts[text] = true
 	return nil
 }
 
-func (w *Detector) wasChecked(text string) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.checkedReceipts[text]
+func (d *Detector) wasChecked(text string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.checkedReceipts[text]
 }
 
 // checkAndRecordRollback reports whether the store contains the receipt's head, and records a rollback if that is news.
-func (w *Detector) checkAndRecordRollback(ctx context.Context, r receipt, witness string) (contained bool, err error) {
-	if contained, err = LogContains(ctx, w.Store, r.head); contained || err != nil {
+func (d *Detector) checkAndRecordRollback(ctx context.Context, r receipt, witness string) (contained bool, err error) {
+	if contained, err = LogContains(ctx, d.Store, r.head); contained || err != nil {
 		return contained, err
 	}
-	timeline, err := w.Store.Timeline(ctx)
+	timeline, err := d.Store.Timeline(ctx)
 	if err != nil || r.epoch < timeline.EpochMilli {
 		return false, err
 	}
-	return false, w.RecordEvidence(ctx, store.RollbackEvidence{Epoch: r.epoch, LostEntrySeq: r.head.Seq, Witness: witness})
+	return false, d.RecordEvidence(ctx, store.RollbackEvidence{Epoch: r.epoch, LostEntrySeq: r.head.Seq, Witness: witness})
 }
 
 // RecordEvidence records evidence that needs no authentication.
-func (w *Detector) RecordEvidence(ctx context.Context, e store.RollbackEvidence) error {
-	noted, err := w.Store.RecordRollback(ctx, e, time.Now())
+func (d *Detector) RecordEvidence(ctx context.Context, e store.RollbackEvidence) error {
+	noted, err := d.Store.RecordRollback(ctx, e, time.Now())
 	if noted {
-		w.Log.Error("the store has lost entries; holding older orders until planed recover-rollback runs", "entry", e.LostEntrySeq, "witness", e.Witness)
+		d.Log.Error("the store has lost entries; holding older orders until planed recover-rollback runs", "entry", e.LostEntrySeq, "witness", e.Witness)
 	}
 	return err
 }
 
 // CheckOwnReceipt judges the latest receipt that this process has issued.
-func (w *Detector) CheckOwnReceipt(ctx context.Context) error {
-	own := w.latestReceipt.Load()
+func (d *Detector) CheckOwnReceipt(ctx context.Context) error {
+	own := d.latestReceipt.Load()
 	if own == nil {
 		return nil
 	}
-	_, err := w.checkAndRecordRollback(ctx, own.receipt, "replica")
+	_, err := d.checkAndRecordRollback(ctx, own.receipt, "replica")
 	return err
 }
 
 // RecentReceipt returns a receipt that is at most about a second old.
-func (w *Detector) RecentReceipt(ctx context.Context) (string, error) {
-	old := w.latestReceipt.Load()
+func (d *Detector) RecentReceipt(ctx context.Context) (string, error) {
+	old := d.latestReceipt.Load()
 	if old == nil {
-		return w.RefreshReceipt(ctx)
+		return d.RefreshReceipt(ctx)
 	}
 	// Renewing storeReadAt first lets only one of many concurrent requests read the store.
-	if time.Since(old.storeReadAt) < staleAfter || !w.latestReceipt.CompareAndSwap(old, &issuedReceipt{old.receipt, old.text, time.Now()}) {
+	if time.Since(old.storeReadAt) < staleAfter || !d.latestReceipt.CompareAndSwap(old, &issuedReceipt{old.receipt, old.text, time.Now()}) {
 		return old.text, nil
 	}
-	return w.RefreshReceipt(ctx)
+	return d.RefreshReceipt(ctx)
 }
 
 // RefreshReceipt returns a receipt for the current head, after judging the previous one.
-func (w *Detector) RefreshReceipt(ctx context.Context) (string, error) {
+func (d *Detector) RefreshReceipt(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	old := w.latestReceipt.Load()
+	old := d.latestReceipt.Load()
 	// Read the epoch first. A later epoch with an earlier head would report a loss that was already acknowledged.
-	timeline, err := w.Store.Timeline(ctx)
+	timeline, err := d.Store.Timeline(ctx)
 	if err != nil {
 		return "", err
 	}
 
-	head, err := w.Store.AuditHead(ctx)
+	head, err := d.Store.AuditHead(ctx)
 	if err != nil {
 		return "", err
 	}
 
 	next := &issuedReceipt{receipt: receipt{timeline.EpochMilli, head}, storeReadAt: time.Now()}
-	next.text = next.encode(w.ReceiptMACKey)
+	next.text = next.encode(d.ReceiptMACKey)
 	if old != nil && old.text != next.text {
-		if _, err := w.checkAndRecordRollback(ctx, old.receipt, "replica"); err != nil {
+		if _, err := d.checkAndRecordRollback(ctx, old.receipt, "replica"); err != nil {
 			return "", err
 		}
 	}
 
 	// If this fails, the other goroutine's receipt stays until it is judged.
-	w.latestReceipt.CompareAndSwap(old, next)
+	d.latestReceipt.CompareAndSwap(old, next)
 	return next.text, nil
 }

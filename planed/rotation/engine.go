@@ -128,8 +128,8 @@ func (e *Engine) Init() {
 // chanMutex is a mutex whose holder can wait for the store. A simulated clock stands still while anyone waits for a sync.Mutex.
 type chanMutex chan struct{}
 
-func (l chanMutex) Lock()   { l <- struct{}{} }
-func (l chanMutex) Unlock() { <-l }
+func (m chanMutex) Lock()   { m <- struct{}{} }
+func (m chanMutex) Unlock() { <-m }
 
 // Kick wakes up Run, so that it calls RunPass immediately.
 func (e *Engine) Kick() {

@@ -376,11 +376,11 @@ func (s *State) Start(b StartRequest, now time.Time) ([]audit.Event, error) {
 }
 
 // asksForOtherValueThan reports whether the request names a value that the running rotation is not moving to.
-func (b StartRequest) asksForOtherValueThan(s *State) bool {
-	if b.SignedNewValue == nil {
+func (r StartRequest) asksForOtherValueThan(s *State) bool {
+	if r.SignedNewValue == nil {
 		return false
 	}
-	isSameValue := b.SignedNewValue.SignedStatement == s.Run.ToSigned || b.SignedNewValue.Digest == s.Run.ToDigest
+	isSameValue := r.SignedNewValue.SignedStatement == s.Run.ToSigned || r.SignedNewValue.Digest == s.Run.ToDigest
 	return s.Run.RollingBack || !isSameValue
 }
 

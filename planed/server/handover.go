@@ -38,16 +38,16 @@ func (s *Server) routeClientHello(hello *tls.ClientHelloInfo) (*tls.Config, erro
 }
 
 // recordHello keeps a new connection's first bytes, because the depot needs them if the connection is handed over.
-func (d *guardedConn) recordHello(read []byte) {
-	if !d.helloTaken && len(d.recordedHello) <= handover.MaxHelloBytes {
-		d.recordedHello = append(d.recordedHello, read...)
+func (c *guardedConn) recordHello(read []byte) {
+	if !c.helloTaken && len(c.recordedHello) <= handover.MaxHelloBytes {
+		c.recordedHello = append(c.recordedHello, read...)
 	}
 }
 
 // takeHello stops the recording and returns it.
-func (d *guardedConn) takeHello() []byte {
-	hello := d.recordedHello
-	d.recordedHello = nil
-	d.helloTaken = true
+func (c *guardedConn) takeHello() []byte {
+	hello := c.recordedHello
+	c.recordedHello = nil
+	c.helloTaken = true
 	return hello
 }

@@ -120,8 +120,8 @@ func (h *handshakeLimiter) awaitSlot(limit int64) bool {
 }
 
 // releaseHandshakeSlot releases the connection's handshake slot, if it holds one.
-func (d *guardedConn) releaseHandshakeSlot() {
-	if h := d.heldSlotLimiter.Load(); h != nil && d.heldSlotLimiter.CompareAndSwap(h, nil) {
+func (c *guardedConn) releaseHandshakeSlot() {
+	if h := c.heldSlotLimiter.Load(); h != nil && c.heldSlotLimiter.CompareAndSwap(h, nil) {
 		<-h.slots
 	}
 }

@@ -13,8 +13,8 @@ import (
 // backupFilePaths has the paths of the host's files for a backup, by the account that reads them. No path appears twice.
 type backupFilePaths struct{ readByRoot, readByPlane, omitted []string }
 
-func (c *backupFilePaths) addIfUnlisted(list *[]string, path string) {
-	if !slices.Contains(slices.Concat(c.readByRoot, c.readByPlane, c.omitted), path) {
+func (p *backupFilePaths) addIfUnlisted(list *[]string, path string) {
+	if !slices.Contains(slices.Concat(p.readByRoot, p.readByPlane, p.omitted), path) {
 		*list = append(*list, path)
 	}
 }

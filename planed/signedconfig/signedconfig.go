@@ -52,20 +52,20 @@ type Target struct {
 
 // VersionToFetch returns the version that a machine should fetch. ok is false if the machine
 // has it, or if there is no statement to fetch.
-func (n *Target) VersionToFetch(has int64) (version int64, ok bool) {
-	if n == nil || n.Statement.IsZero() || n.Version == has {
+func (t *Target) VersionToFetch(has int64) (version int64, ok bool) {
+	if t == nil || t.Statement.IsZero() || t.Version == has {
 		return 0, false
 	}
-	return n.Version, true
+	return t.Version, true
 }
 
 // CheckInVersions returns the values for machine.CheckIn.RotationTargets and RollingBackVersions: the target version, and
 // the lowest version that the rotation is phasing out. Both are 0 if no version is being phased out.
-func (n *Target) CheckInVersions() (wanted, rollingBack int64) {
-	if n == nil || !n.RetiresOtherVersion {
+func (t *Target) CheckInVersions() (wanted, rollingBack int64) {
+	if t == nil || !t.RetiresOtherVersion {
 		return 0, 0
 	}
-	return n.Version, n.RollingBackVersion
+	return t.Version, t.RollingBackVersion
 }
 
 func targetOf(s rotation.State) *Target {

@@ -100,10 +100,10 @@ type MachineStats struct {
 }
 
 // AddBlocker counts n machines with this presence under one of their machine.Row.IndexedBlockerCodes.
-func (c *MachineStats) AddBlocker(code, presence string, n int) {
-	fits := len(c.MachinesByBlocker) < MaxGroups || c.MachinesByBlocker[code] > 0
+func (s *MachineStats) AddBlocker(code, presence string, n int) {
+	fits := len(s.MachinesByBlocker) < MaxGroups || s.MachinesByBlocker[code] > 0
 	if fits && code != machine.SessionsIndexCode && machine.BlockerApplies(code, presence) {
-		c.MachinesByBlocker[code] += n
+		s.MachinesByBlocker[code] += n
 	}
 }
 

@@ -31,15 +31,15 @@ type dumpInventory struct {
 var tables = append([]kvstore.Table{kvstore.Machines, kvstore.Audit, kvstore.Requests, kvstore.Facts}, kvstore.Tables...)
 
 // resetAndRecordDump resets the inventory and wraps d, so that each dumped record is added to the inventory.
-func (v *dumpInventory) resetAndRecordDump(d kvstore.DumpFunc) kvstore.DumpFunc {
-	*v = dumpInventory{map[kvstore.Table]int64{}, map[kvstore.Table]hash.Hash{}, audit.Genesis}
+func (i *dumpInventory) resetAndRecordDump(d kvstore.DumpFunc) kvstore.DumpFunc {
+	*i = dumpInventory{map[kvstore.Table]int64{}, map[kvstore.Table]hash.Hash{}, audit.Genesis}
 	for _, table := range tables {
-		v.hashByTable[table] = sha256.New()
+		i.hashByTable[table] = sha256.New()
 	}
 
 	return func(ctx context.Context, f func(kvstore.DumpItem) error) error {
 		return d(ctx, func(item kvstore.DumpItem) error {
-			if err := v.add(item); err != nil {
+			if err := i.add(item); err != nil {
 				return fault.New(fault.Failure, "inconsistent", "the store is inconsistent: %w", err).WithHint("run planed check; the store was not migrated")
 			}
 			return f(item)
@@ -47,16 +47,16 @@ func (v *dumpInventory) resetAndRecordDump(d kvstore.DumpFunc) kvstore.DumpFunc 
 	}
 }
 
-func (v *dumpInventory) add(item kvstore.DumpItem) error {
-	v.counts[item.Table]++
-	fmt.Fprintf(v.hashByTable[item.Table], "%d %d %d %s%s", item.LastCheckInMicros, len(item.Key), len(item.Value), item.Key, item.Value)
+func (i *dumpInventory) add(item kvstore.DumpItem) error {
+	i.counts[item.Table]++
+	fmt.Fprintf(i.hashByTable[item.Table], "%d %d %d %s%s", item.LastCheckInMicros, len(item.Key), len(item.Value), item.Key, item.Value)
 	switch {
 	case item.Table == kvstore.Facts && string(item.Key) == kvstore.FactPruned:
-		return json.Unmarshal(item.Value, &v.auditHead)
+		return json.Unmarshal(item.Value, &i.auditHead)
 	case item.Table == kvstore.Audit:
 		e, err := kvstore.DecodeAuditEntry(item.Value)
 		if err == nil {
-			v.auditHead, err = audit.VerifyNext(v.auditHead, e)
+			i.auditHead, err = audit.VerifyNext(i.auditHead, e)
 		}
 		return err
 	}
@@ -65,15 +65,15 @@ func (v *dumpInventory) add(item kvstore.DumpItem) error {
 }
 
 // verifyCopy checks that the target store contains exactly the records that were read from the source.
-func (v *dumpInventory) verifyCopy(ctx context.Context, target kvstore.DumpFunc, r *Report) error {
+func (i *dumpInventory) verifyCopy(ctx context.Context, target kvstore.DumpFunc, r *Report) error {
 	var got dumpInventory
 	if err := got.resetAndRecordDump(target)(ctx, func(kvstore.DumpItem) error { return nil }); err != nil {
 		return err
 	}
 
 	for _, table := range tables {
-		c := TableCounts{string(table), v.counts[table], got.counts[table]}
-		if !bytes.Equal(v.hashByTable[table].Sum(nil), got.hashByTable[table].Sum(nil)) {
+		c := TableCounts{string(table), i.counts[table], got.counts[table]}
+		if !bytes.Equal(i.hashByTable[table].Sum(nil), got.hashByTable[table].Sum(nil)) {
 			return fmt.Errorf("table %s was not copied correctly (%d records in the source, %d in the copy)", table, c.SourceRecords, c.TargetRecords)
 		}
 		r.Tables = append(r.Tables, c)

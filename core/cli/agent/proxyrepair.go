@@ -34,26 +34,26 @@ func newProxyOrderCanceller(c *factory.Call, batch string) *proxyOrderCanceller 
 	return r
 }
 
-func (r *proxyOrderCanceller) warnAndDisable(err error) {
-	r.disabled = true
-	r.call.Notef("warning: cannot look for earlier proxy changes: %s", err)
+func (c *proxyOrderCanceller) warnAndDisable(err error) {
+	c.disabled = true
+	c.call.Notef("warning: cannot look for earlier proxy changes: %s", err)
 }
 
-func (r *proxyOrderCanceller) close() {
-	if r.client != nil {
-		r.client.Close()
+func (c *proxyOrderCanceller) close() {
+	if c.client != nil {
+		c.client.Close()
 	}
 }
 
-// cancelWaitingChanges takes machine IDs. It does nothing if r is nil.
-func (r *proxyOrderCanceller) cancelWaitingChanges(ctx context.Context, machines ...string) {
-	if r == nil {
+// cancelWaitingChanges takes machine IDs. It does nothing if c is nil.
+func (c *proxyOrderCanceller) cancelWaitingChanges(ctx context.Context, machines ...string) {
+	if c == nil {
 		return
 	}
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.disabled {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.disabled {
 		return
 	}
 
@@ -61,22 +61,22 @@ func (r *proxyOrderCanceller) cancelWaitingChanges(ctx context.Context, machines
 	if len(machines) == 1 {
 		filter.MachineID = machines[0]
 	}
-	err := r.client.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
-		isEarlierChange := o.Batch != r.repairBatchID && wire.IsProxyChangeBatch(o.Batch)
+	err := c.client.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+		isEarlierChange := o.Batch != c.repairBatchID && wire.IsProxyChangeBatch(o.Batch)
 		if isEarlierChange && slices.Contains(machines, o.Machine) {
-			r.cancel(ctx, o)
+			c.cancel(ctx, o)
 		}
 		return nil
 	})
 	if err != nil {
-		r.warnAndDisable(err)
+		c.warnAndDisable(err)
 	}
 }
 
-func (r *proxyOrderCanceller) cancel(ctx context.Context, o wire.OrderRecord) {
-	if _, err := r.client.Client.CancelOrder(ctx, o.Machine, o.ID); err != nil {
-		r.call.Notef("warning: %s: cannot cancel the earlier proxy change %s: %s", o.MachineName, o.ID, err)
+func (c *proxyOrderCanceller) cancel(ctx context.Context, o wire.OrderRecord) {
+	if _, err := c.client.Client.CancelOrder(ctx, o.Machine, o.ID); err != nil {
+		c.call.Notef("warning: %s: cannot cancel the earlier proxy change %s: %s", o.MachineName, o.ID, err)
 		return
 	}
-	r.call.Notef("fleet: %s: cancelled the earlier proxy change %s", o.MachineName, o.ID)
+	c.call.Notef("fleet: %s: cancelled the earlier proxy change %s", o.MachineName, o.ID)
 }

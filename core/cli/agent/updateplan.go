@@ -28,11 +28,11 @@ type versionChange struct {
 	to   addplugins.Recipe
 }
 
-func (s versionChange) downgrades() bool {
-	return artifact.IsNewerVersion(s.from.AgentVersion, s.to.AgentVersion)
+func (c versionChange) downgrades() bool {
+	return artifact.IsNewerVersion(c.from.AgentVersion, c.to.AgentVersion)
 }
 
-func (s versionChange) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
+func (c versionChange) changes() []wire.FieldChange { return c.from.Changes(c.to.Contents) }
 
 // updatePlan implements agentmaint.PlannedChange. It knows the versions of an update once Plan has succeeded.
 type updatePlan struct {

@@ -40,14 +40,14 @@ func parseCopyArg(word string) copyArg {
 // MachineOfPath returns the machine of an argument MACHINE:PATH, and "" for a local path.
 func MachineOfPath(word string) string { return parseCopyArg(word).machine }
 
-func (p copyArg) isLocal() bool { return p.machine == "" }
+func (a copyArg) isLocal() bool { return a.machine == "" }
 
 // base returns the last element of the path, or "." if only the directory's contents are to be copied. The
 // result depends only on the command line, so a machine cannot influence it.
-func (p copyArg) base() string {
-	trimmed := strings.TrimRight(p.path, "/")
+func (a copyArg) base() string {
+	trimmed := strings.TrimRight(a.path, "/")
 	last := path.Base(trimmed) // "." for an empty path
-	isHome := !p.isLocal() && trimmed == "~"
+	isHome := !a.isLocal() && trimmed == "~"
 	if last == ".." || isHome {
 		return "."
 	}
@@ -166,14 +166,14 @@ func checkCopyArgs(src, dst copyArg, recursive bool) error {
 	return nil
 }
 
-func (p copyArg) checkSyntax() error {
+func (a copyArg) checkSyntax() error {
 	switch {
-	case p.isLocal() && p.path == "":
+	case a.isLocal() && a.path == "":
 		return fault.Usagef("a path is empty")
-	case p.isLocal(), strings.HasPrefix(p.raw, ":"):
+	case a.isLocal(), strings.HasPrefix(a.raw, ":"):
 		return nil
 	}
-	return lookup.CheckNameOrID(p.machine)
+	return lookup.CheckNameOrID(a.machine)
 }
 
 // withLocalExitStatus gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved

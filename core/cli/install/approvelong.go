@@ -50,11 +50,11 @@ func longCodeUnsupported(code join.Code) error {
 
 // savePendingApproval saves the machine's encryption key locally before the approval, because the plane discards it once
 // the machine is approved.
-func (x longCodeExchange) savePendingApproval(p *localstate.Plane, code join.Code, name string) error {
-	if x.sealedLoginKey == nil {
+func (e longCodeExchange) savePendingApproval(p *localstate.Plane, code join.Code, name string) error {
+	if e.sealedLoginKey == nil {
 		return nil
 	}
-	return p.Admissions().SavePendingApproval(code.LookupPart, localstate.Approval{MachineName: name, AudienceKey: x.audienceKey.String()})
+	return p.Admissions().SavePendingApproval(code.LookupPart, localstate.Approval{MachineName: name, AudienceKey: e.audienceKey.String()})
 }
 
 // withInterruptedApprovalHint adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
@@ -71,12 +71,12 @@ func withInterruptedApprovalHint(p *localstate.Plane, code join.Code, err error)
 
 // storeAudienceKey stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
 // the user gave, or "".
-func (x longCodeExchange) storeAudienceKey(c *command.Call, p *localstate.Plane, machine, name string) {
-	if x.sealedLoginKey == nil {
+func (e longCodeExchange) storeAudienceKey(c *command.Call, p *localstate.Plane, machine, name string) {
+	if e.sealedLoginKey == nil {
 		return
 	}
 
-	audienceKey := localstate.AudienceKeyRecord{MachineName: name, Value: x.audienceKey.String()}
+	audienceKey := localstate.AudienceKeyRecord{MachineName: name, Value: e.audienceKey.String()}
 	known, err := p.MachineKeys().AudienceKey(machine)
 	if err == nil && known.Value != audienceKey.Value { // the same installation can be approved twice
 		err = checkNewMachineID(p, machine)

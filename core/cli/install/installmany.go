@@ -116,8 +116,8 @@ func (opts *installOptions) installOneWithListOutput(ctx context.Context, e *ins
 		})
 }
 
-func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o install.Options) (_ fanout.Outcome, err error) {
-	in, err := r.env.Installer(r.plane, r.client)
+func (i multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o install.Options) (_ fanout.Outcome, err error) {
+	in, err := i.env.Installer(i.plane, i.client)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -137,7 +137,7 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	keepsName := o.MachineName == "" || o.MachineName == m.Name
 	o.MoveFromOtherPlane = o.MoveFromOtherPlane && keepsName
-	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
+	what.Changes, err = i.applyNameAndLabels(ctx, at.Call, m, o)
 	doc.Changed = doc.Changed || len(what.Changes) > 0
 	what.Changed = &doc.Changed
 	what.DiscoveredMachine = &lookup.Machine{ID: m.ID, Name: m.Name}
@@ -150,28 +150,28 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.ExitStatus, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
-	if err := queueConfirmedName(r.plane, m, o, r.catchUp.SendEachToUnconfirmed); err != nil {
+	if err := queueConfirmedName(i.plane, m, o, i.catchUp.SendEachToUnconfirmed); err != nil {
 		return what, err
 	}
 	if shouldSendReleases(o) {
-		r.catchUp.AddMachine(m.ID)
+		i.catchUp.AddMachine(m.ID)
 	}
 
-	return what, r.resolveNameClashes(ctx, *m, o, at.Notef)
+	return what, i.resolveNameClashes(ctx, *m, o, at.Notef)
 }
 
 // applyNameAndLabels gives m the name and labels from the hosts file. It returns the changes that it has made.
-func (r multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
+func (i multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := diffNameAndLabels(*m, o)
 	if name != nil {
-		if _, err := planeops.RenameWithPredecessors(ctx, c, r.plane, r.client, *m, o.MachineName); err != nil {
+		if _, err := planeops.RenameWithPredecessors(ctx, c, i.plane, i.client, *m, o.MachineName); err != nil {
 			return nil, err
 		}
 		m.Name = o.MachineName
 	}
 
 	request := wire.LabelRequest{Set: o.Labels}
-	signed, _ := r.plane.TeamEntries().Get(m.ID) // an interrupted run may have removed a label only at the plane
+	signed, _ := i.plane.TeamEntries().Get(m.ID) // an interrupted run may have removed a label only at the plane
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(m.Labels)), slices.Sorted(maps.Keys(signed.Labels))) {
 		if hasLeftGroup(o, key) && !slices.Contains(request.RemoveKeys, key) {
 			request.RemoveKeys = append(request.RemoveKeys, key)
@@ -179,24 +179,24 @@ func (r multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Cal
 	}
 
 	if labels != nil {
-		now, err := r.client.UpdateLabels(ctx, m.ID, request)
+		now, err := i.client.UpdateLabels(ctx, m.ID, request)
 		if err != nil {
 			return name, err
 		}
 		m.Labels = now.Labels
 	}
 
-	return append(name, labels...), r.plane.TeamChangeQueue().QueueLabels(m.ID, request)
+	return append(name, labels...), i.plane.TeamChangeQueue().QueueLabels(m.ID, request)
 }
 
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
 // linked machines.
-func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o install.Options) (fanout.Outcome, error) {
-	if old, moves := r.movesToRoot[hostAndJumpName(o)]; moves {
+func (i multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o install.Options) (fanout.Outcome, error) {
+	if old, moves := i.movesToRoot[hostAndJumpName(o)]; moves {
 		return fanout.Outcome{Description: "would move " + old.MachineName + " from the account " + old.Account + " to root"}, nil
 	}
 
-	for _, l := range r.linksByHost[o.Host] {
+	for _, l := range i.linksByHost[o.Host] {
 		flags, err := sshconfig.ParseFlags(l.SSHArgs)
 		flags.IdentityFiles = o.SSHFlags.IdentityFiles // ignore -i: the key does not affect which machine is reached
 		isOtherScope := o.Scope != "" && o.Scope != l.Scope
@@ -207,7 +207,7 @@ func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o
 			continue
 		}
 
-		m, err := r.client.Machine(ctx, l.MachineID)
+		m, err := i.client.Machine(ctx, l.MachineID)
 		if err != nil && fault.Of(err).ExitStatus == fault.NotFound {
 			continue
 		}
@@ -217,11 +217,11 @@ func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o
 
 		changes := slices.Concat(diffNameAndLabels(m, o))
 		if o.MachineName != m.Name {
-			r.warnOfNamesakes(ctx, at, o.MachineName)
+			i.warnOfNamesakes(ctx, at, o.MachineName)
 		}
 
 		warnOfStaleGroupLabels(at, m, o)
-		changes = append(changes, r.plannedAgentChanges(at, m.Agent)...)
+		changes = append(changes, i.plannedAgentChanges(at, m.Agent)...)
 		return fanout.Outcome{
 			Changes:     changes,
 			Description: "already installed as " + m.Name + "; would repeat the install" + describeChanges(" and change ", changes) + describeKeptLabels(m, o),
@@ -229,18 +229,18 @@ func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o
 	}
 
 	changes := slices.Concat(diffNameAndLabels(wire.Machine{}, o))
-	r.warnOfNamesakes(ctx, at, o.MachineName)
+	i.warnOfNamesakes(ctx, at, o.MachineName)
 	return fanout.Outcome{Changes: changes, Description: "would install" + describeChanges(" with ", changes)}, nil
 }
 
 // plannedAgentChanges returns how an install would change the version and the plugins of an agent, or notes why it would not.
-func (r multiHostInstall) plannedAgentChanges(at *fanout.MachineCall, agent wire.MachineAgent) []wire.FieldChange {
+func (i multiHostInstall) plannedAgentChanges(at *fanout.MachineCall, agent wire.MachineAgent) []wire.FieldChange {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return nil // the machine has never checked in
 	}
 
 	var offered addplugins.Recipe
-	artifacts, err := r.env.ArtifactComposer()
+	artifacts, err := i.env.ArtifactComposer()
 	if err == nil {
 		offered, err = artifacts.RecipeWithAllPlugins(agent.OS, agent.Arch)
 	}
@@ -274,8 +274,8 @@ func printIncludedPlugins(e *installenv.Env) {
 }
 
 // warnOfNamesakes warns if other machines already have this name.
-func (r multiHostInstall) warnOfNamesakes(ctx context.Context, at *fanout.MachineCall, name string) {
-	for _, other := range planeops.Namesakes(ctx, r.client, r.linksBeforeInstall, "", name) {
+func (i multiHostInstall) warnOfNamesakes(ctx context.Context, at *fanout.MachineCall, name string) {
+	for _, other := range planeops.Namesakes(ctx, i.client, i.linksBeforeInstall, "", name) {
 		at.Notef("%s", other.String())
 	}
 }

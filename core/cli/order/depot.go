@@ -81,9 +81,9 @@ type writeDetector struct {
 	wasWritten *bool
 }
 
-func (n writeDetector) Write(p []byte) (int, error) {
-	*n.wasWritten = true
-	return n.Writer.Write(p)
+func (d writeDetector) Write(p []byte) (int, error) {
+	*d.wasWritten = true
+	return d.Writer.Write(p)
 }
 
 // readStoredOutputStep returns a hint with a new order, which prints an earlier order's output from the machine's disk.

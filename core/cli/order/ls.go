@@ -196,16 +196,16 @@ var errLimitReached = errors.New("the list has reached its limit")
 
 // eachChunk calls visit() for each part of the list, with its approximate size in bytes. It reports whether the limit has left
 // orders out. Its memory does not depend on the length of the list.
-func (l orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderRecord, memory int) error) (more bool, _ error) {
+func (q orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderRecord, memory int) error) (more bool, _ error) {
 	var part []wire.OrderRecord
 	var count, memory int
 	flush := func() error {
 		if len(part) == 0 {
 			return nil
 		}
-		l.teamRecords.FillSignerAndCommand(ctx, part)
-		if !l.keepsTeamRecordCache {
-			l.teamRecords.ClearCache()
+		q.teamRecords.FillSignerAndCommand(ctx, part)
+		if !q.keepsTeamRecordCache {
+			q.teamRecords.ClearCache()
 		}
 		err := visit(part, memory)
 		part = part[:0]
@@ -213,8 +213,8 @@ func (l orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderR
 		return err
 	}
 
-	err := l.eachMatchingOrder(ctx, func(o wire.OrderRecord, size int) error {
-		if l.limit > 0 && count == l.limit {
+	err := q.eachMatchingOrder(ctx, func(o wire.OrderRecord, size int) error {
+		if q.limit > 0 && count == q.limit {
 			return errLimitReached
 		}
 		count++
@@ -236,17 +236,17 @@ func (l orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderR
 }
 
 // eachMatchingOrder calls visit() for each order of the list, without the limit and the team's records.
-func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
-	local := l.finder.Store.IndexRecords()
+func (q orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
+	local := q.finder.Store.IndexRecords()
 	read := 0
 	selected := func(o wire.OrderRecord, memory int) error {
 		read++
 		if read%recordCacheOrders == 0 {
-			l.finder.Store.ClearCache()
-			local = l.finder.Store.IndexRecords()
+			q.finder.Store.ClearCache()
+			local = q.finder.Store.IndexRecords()
 		}
 
-		if l.selectedMachineIDs != nil && !l.selectedMachineIDs[o.Machine] {
+		if q.selectedMachineIDs != nil && !q.selectedMachineIDs[o.Machine] {
 			return nil
 		}
 
@@ -258,13 +258,13 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 		return visit(o, memory)
 	}
 
-	return l.finder.VerifyingClient.EachOrder(ctx, l.filter, selected)
+	return q.finder.VerifyingClient.EachOrder(ctx, q.filter, selected)
 }
 
-func (l orderQuery) all(ctx context.Context) ([]wire.OrderRecord, error) {
+func (q orderQuery) all(ctx context.Context) ([]wire.OrderRecord, error) {
 	orders := []wire.OrderRecord{}
 	memory := 0
-	_, err := l.eachChunk(ctx, func(part []wire.OrderRecord, size int) error {
+	_, err := q.eachChunk(ctx, func(part []wire.OrderRecord, size int) error {
 		orders = append(orders, part...)
 		memory += size
 		if memory > maxWatchedOrdersBytes {

@@ -65,12 +65,12 @@ func newAgentAPIProxy(target reach.Target, caller secret.Digest) *agentAPIProxy 
 }
 
 // serve proxies requests to the agent until the listener is closed or the context ends.
-func (p *agentAPIProxy) serve(ctx context.Context, l net.Listener) {
+func (a *agentAPIProxy) serve(ctx context.Context, l net.Listener) {
 	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: loopback.IdleTimeout, ResponseHeaderTimeout: 0,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.target.Dial(ctx) }}
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return a.target.Dial(ctx) }}
 	defer transport.CloseIdleConnections()
 
-	proxy := &httputil.ReverseProxy{Transport: tokenTransport{transport, p.target}, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
+	proxy := &httputil.ReverseProxy{Transport: tokenTransport{transport, a.target}, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme = "http"
 			r.Out.URL.Host = "agent"
@@ -92,7 +92,7 @@ func (p *agentAPIProxy) serve(ctx context.Context, l net.Listener) {
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-			if secret.Match(secret.FromString(t).Digest(), p.callerTokenDigest) < 0 || !ok || !loopback.AdmitIfLocalNonBrowser(r) {
+			if secret.Match(secret.FromString(t).Digest(), a.callerTokenDigest) < 0 || !ok || !loopback.AdmitIfLocalNonBrowser(r) {
 				// The client gets this response only if an earlier request on the same connection had a valid token.
 				// Otherwise loopback.Conn replaces the response with loopback.RefusalResponse.
 				w.WriteHeader(http.StatusUnauthorized)
@@ -105,7 +105,7 @@ func (p *agentAPIProxy) serve(ctx context.Context, l net.Listener) {
 	stop := context.AfterFunc(ctx, func() { srv.Close() })
 	defer stop()
 
-	srv.Serve(&limitedListener{Listener: l, slots: p.connSlots})
+	srv.Serve(&limitedListener{Listener: l, slots: a.connSlots})
 	srv.Close()
 }
 
@@ -117,30 +117,30 @@ type limitedListener struct {
 	unauthenticated loopback.UnauthenticatedConns
 }
 
-func (g *limitedListener) Accept() (net.Conn, error) {
+func (l *limitedListener) Accept() (net.Conn, error) {
 	for {
-		c, err := g.Listener.Accept()
+		c, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
 		tcp, ok := c.(*net.TCPConn)
-		if !ok || !g.acquireSlot() {
+		if !ok || !l.acquireSlot() {
 			c.Close()
 			continue
 		}
-		return g.unauthenticated.Track(&slotConn{TCPConn: tcp, releaseSlot: func() { <-g.slots }}), nil
+		return l.unauthenticated.Track(&slotConn{TCPConn: tcp, releaseSlot: func() { <-l.slots }}), nil
 	}
 }
 
 // acquireSlot reserves a slot for a new connection. If no slot is free, it closes the oldest connection
 // that has not sent a valid token.
-func (g *limitedListener) acquireSlot() bool {
+func (l *limitedListener) acquireSlot() bool {
 	for {
 		select {
-		case g.slots <- struct{}{}:
+		case l.slots <- struct{}{}:
 			return true
 		default:
-			if !g.unauthenticated.CloseOldest() {
+			if !l.unauthenticated.CloseOldest() {
 				return false
 			}
 		}

@@ -24,37 +24,37 @@ type incrementalCompactTable struct {
 }
 
 // add implements fanout.Selection.OnSuccess.
-func (e *incrementalCompactTable) add(c *command.Call, done fanout.Success) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.unprinted = append(e.unprinted, done)
-	if len(e.unprinted) > 1 {
+func (t *incrementalCompactTable) add(c *command.Call, done fanout.Success) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unprinted = append(t.unprinted, done)
+	if len(t.unprinted) > 1 {
 		return
 	}
-	e.flushTimer = time.AfterFunc(flushDelay, func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.flush(c)
+	t.flushTimer = time.AfterFunc(flushDelay, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.flush(c)
 	})
 }
 
 // flush prints the waiting machines. The caller holds the mutex.
-func (e *incrementalCompactTable) flush(c *command.Call) {
-	slices.SortStableFunc(e.unprinted, func(a, b fanout.Success) int { return nameset.CompareNatural(a.Name, b.Name) })
-	if e.printErr == nil {
-		e.printErr = e.table.print(c, e.unprinted)
+func (t *incrementalCompactTable) flush(c *command.Call) {
+	slices.SortStableFunc(t.unprinted, func(a, b fanout.Success) int { return nameset.CompareNatural(a.Name, b.Name) })
+	if t.printErr == nil {
+		t.printErr = t.table.print(c, t.unprinted)
 	}
-	e.unprinted = nil
+	t.unprinted = nil
 }
 
 // finish prints the rest. A timer that has already fired then finds nothing to print.
-func (e *incrementalCompactTable) finish(c *command.Call) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.flushTimer != nil {
-		e.flushTimer.Stop()
+func (t *incrementalCompactTable) finish(c *command.Call) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.flushTimer != nil {
+		t.flushTimer.Stop()
 	}
-	e.flush(c)
-	e.table.printFooter(c)
-	return e.printErr
+	t.flush(c)
+	t.table.printFooter(c)
+	return t.printErr
 }

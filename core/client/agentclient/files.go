@@ -127,54 +127,54 @@ type fileDownload struct {
 }
 
 // attempt makes a single download attempt. It returns done=true if the download is complete or a retry would not help.
-func (r *fileDownload) attempt(ctx context.Context) (done bool, err error) {
-	if r.endOffset == r.offset {
-		i, err := r.client.Stat(ctx, r.path, true)
-		r.info = i
+func (d *fileDownload) attempt(ctx context.Context) (done bool, err error) {
+	if d.endOffset == d.offset {
+		i, err := d.client.Stat(ctx, d.path, true)
+		d.info = i
 		return true, err
 	}
 
 	header := http.Header{}
-	if r.offset > 0 || r.endOffset >= 0 {
+	if d.offset > 0 || d.endOffset >= 0 {
 		last := ""
-		if r.endOffset >= 0 {
-			last = strconv.FormatInt(r.endOffset-1, 10)
+		if d.endOffset >= 0 {
+			last = strconv.FormatInt(d.endOffset-1, 10)
 		}
-		header.Set("Range", fmt.Sprintf("bytes=%d-%s", r.offset, last))
+		header.Set("Range", fmt.Sprintf("bytes=%d-%s", d.offset, last))
 	}
 
-	if r.info != nil {
-		header.Set("If-Match", strconv.Quote(r.info.ETag))
+	if d.info != nil {
+		header.Set("If-Match", strconv.Quote(d.info.ETag))
 	}
 
-	resp, err := r.client.requestWithHeaders(ctx, http.MethodGet, fileURLPath(r.path, ""), header, nil, nil)
+	resp, err := d.client.requestWithHeaders(ctx, http.MethodGet, fileURLPath(d.path, ""), header, nil, nil)
 	if err != nil {
 		var refused *Error
-		if errors.As(err, &refused) && refused.Detail.Code == wire.CodePrecondition && r.info != nil {
-			err = fault.New(fault.Failure, wire.CodeChanged, "%s changed while it was read", r.path)
+		if errors.As(err, &refused) && refused.Detail.Code == wire.CodePrecondition && d.info != nil {
+			err = fault.New(fault.Failure, wire.CodeChanged, "%s changed while it was read", d.path)
 		}
 		return errors.As(err, &refused) || fault.Of(err).Code == wire.CodeChanged, err
 	}
 	defer resp.Body.Close()
 
-	if r.info == nil {
+	if d.info == nil {
 		var i wire.FileInfo
 		text, err := url.QueryUnescape(resp.Header.Get(wire.HeaderFile))
 		if err != nil || json.Unmarshal([]byte(text), &i) != nil {
 			return true, errors.New("cannot read the agent's description of the file")
 		}
-		r.info = &i
+		d.info = &i
 	}
 
 	sum := sha256.New()
-	out := &errTrackingWriter{w: r.w}
+	out := &errTrackingWriter{w: d.w}
 	body, limit := withIdleTimeout(resp.Body), int64(math.MaxInt64)
-	if r.endOffset >= 0 {
-		limit = r.endOffset - r.offset
+	if d.endOffset >= 0 {
+		limit = d.endOffset - d.offset
 	}
 
 	n, err := io.Copy(io.MultiWriter(out, sum), io.LimitReader(body, limit))
-	r.offset += n
+	d.offset += n
 	more := 0
 	if err == nil { // HTTP trailers are available only after the body is read to EOF
 		if more, err = io.ReadFull(body, make([]byte, 1)); err == io.EOF {
@@ -186,15 +186,15 @@ func (r *fileDownload) attempt(ctx context.Context) (done bool, err error) {
 	case out.err != nil:
 		return true, out.err
 	case more > 0:
-		return true, fault.New(fault.Failure, wire.CodeTooLarge, "%s: the agent sent more than the %d bytes that fleet asked for", r.path, limit)
+		return true, fault.New(fault.Failure, wire.CodeTooLarge, "%s: the agent sent more than the %d bytes that fleet asked for", d.path, limit)
 	case err != nil && ctx.Err() != nil:
 		return true, ctx.Err()
 	case err != nil:
 		return false, fault.New(fault.Unreachable, "agent_unreachable", "the download of the file is incomplete: %w", err)
 	case resp.Trailer.Get(wire.HeaderFileState) != wire.FileUnchanged:
-		return true, fault.New(fault.Failure, wire.CodeChanged, "%s changed while it was read", r.path)
+		return true, fault.New(fault.Failure, wire.CodeChanged, "%s changed while it was read", d.path)
 	case resp.Trailer.Get(wire.HeaderSHA256) != hex.EncodeToString(sum.Sum(nil)):
-		return true, fault.New(fault.Failure, wire.CodeDamaged, "%s: the content was damaged during the transfer", r.path)
+		return true, fault.New(fault.Failure, wire.CodeDamaged, "%s: the content was damaged during the transfer", d.path)
 	}
 
 	return true, nil
@@ -272,24 +272,24 @@ type checksumBody struct {
 	sourceErr error
 }
 
-func (s *checksumBody) Read(p []byte) (int, error) {
-	n, err := s.r.Read(p)
-	s.sum.Write(p[:n])
+func (b *checksumBody) Read(p []byte) (int, error) {
+	n, err := b.r.Read(p)
+	b.sum.Write(p[:n])
 	switch {
 	case err == io.EOF:
-		s.trailer.Set(wire.HeaderSHA256, hex.EncodeToString(s.sum.Sum(nil)))
+		b.trailer.Set(wire.HeaderSHA256, hex.EncodeToString(b.sum.Sum(nil)))
 	case err != nil:
-		s.mu.Lock()
-		s.sourceErr = err
-		s.mu.Unlock()
+		b.mu.Lock()
+		b.sourceErr = err
+		b.mu.Unlock()
 	}
 	return n, err
 }
 
-func (s *checksumBody) readErr() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sourceErr
+func (b *checksumBody) readErr() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.sourceErr
 }
 
 // Remove removes a file, a symbolic link or an empty directory. With all=true, it also removes a

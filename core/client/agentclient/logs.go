@@ -90,12 +90,12 @@ type tailWriter struct {
 	tail []byte
 }
 
-func (l *tailWriter) Write(p []byte) (int, error) {
-	n, err := l.w.Write(p)
-	l.tail = append(l.tail, p[:n]...)
-	end := max(bytes.LastIndexByte(l.tail, '\n'), 0)
-	from := max(bytes.LastIndexByte(l.tail[:end], '\n')+1, len(l.tail)-maxTailBytes)
-	l.tail = append([]byte(nil), l.tail[from:]...)
+func (w *tailWriter) Write(p []byte) (int, error) {
+	n, err := w.w.Write(p)
+	w.tail = append(w.tail, p[:n]...)
+	end := max(bytes.LastIndexByte(w.tail, '\n'), 0)
+	from := max(bytes.LastIndexByte(w.tail[:end], '\n')+1, len(w.tail)-maxTailBytes)
+	w.tail = append([]byte(nil), w.tail[from:]...)
 	return n, err
 }
 

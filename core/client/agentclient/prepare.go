@@ -29,17 +29,17 @@ func prepareOutputSinkOf(ctx context.Context, path string) *prepareOutputSink {
 }
 
 // requestHeaderLine returns the HTTP header line that requests the script's output.
-func (f *prepareOutputSink) requestHeaderLine() string {
-	if f == nil {
+func (s *prepareOutputSink) requestHeaderLine() string {
+	if s == nil {
 		return ""
 	}
 	return wire.HeaderPrepareOutput + ": follow\r\n"
 }
 
 // awaitFinalResponse calls next() until it gets the final HTTP response. Interim (1xx) responses carry the prepare script's
-// output, which is copied to f.out.
-func (f *prepareOutputSink) awaitFinalResponse(next func() (*http.Response, error)) (*http.Response, error) {
-	if f == nil {
+// output, which is copied to s.out.
+func (s *prepareOutputSink) awaitFinalResponse(next func() (*http.Response, error)) (*http.Response, error) {
+	if s == nil {
 		return next()
 	}
 
@@ -47,13 +47,13 @@ func (f *prepareOutputSink) awaitFinalResponse(next func() (*http.Response, erro
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {
 		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepareOutput)); len(piece) > 0 {
-			f.out.Write(piece) // a write error must not prevent the session from starting
+			s.out.Write(piece) // a write error must not prevent the session from starting
 			last = piece[len(piece)-1]
 		}
 	}
 
 	if last != '\n' {
-		io.WriteString(f.out, "\n")
+		io.WriteString(s.out, "\n")
 	}
 
 	return resp, err

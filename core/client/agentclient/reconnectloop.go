@@ -15,28 +15,28 @@ type reconnectLoop struct {
 	connectedAt  time.Time // when the current connection started; zero while disconnected
 }
 
-func (p *reconnectLoop) notify(text string) {
-	if p.onNotice != nil {
-		p.onNotice(text)
+func (l *reconnectLoop) notify(text string) {
+	if l.onNotice != nil {
+		l.onNotice(text)
 	}
 }
 
 // markConnected records a successful connection to the agent.
-func (p *reconnectLoop) markConnected() {
-	if !p.connectedAt.IsZero() {
+func (l *reconnectLoop) markConnected() {
+	if !l.connectedAt.IsZero() {
 		return
 	}
-	if p.hasConnected {
-		p.notify("reconnected")
+	if l.hasConnected {
+		l.notify("reconnected")
 	}
-	p.hasConnected, p.connectedAt = true, time.Now()
+	l.hasConnected, l.connectedAt = true, time.Now()
 }
 
 // run calls once() in a reconnect loop. Each call serves one connection and reports whether it made progress.
 // The loop ends when ctx is done, when once() returns a nonRetryableError, when the login is refused, or when reconnecting
 // times out. A failure of the very first connection is not retried.
-func (p *reconnectLoop) run(ctx context.Context, once func() (useful bool, err error)) error {
-	back := newRedialBackoff(p.reconnectTimeout)
+func (l *reconnectLoop) run(ctx context.Context, once func() (useful bool, err error)) error {
+	back := newRedialBackoff(l.reconnectTimeout)
 	for {
 		useful, err := once()
 		var final *nonRetryableError
@@ -45,14 +45,14 @@ func (p *reconnectLoop) run(ctx context.Context, once func() (useful bool, err e
 			return final.err
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case !p.hasConnected || back.timeout < 0 || IsLoginRefused(err):
+		case !l.hasConnected || back.timeout < 0 || IsLoginRefused(err):
 			return err
 		}
 
-		if !p.connectedAt.IsZero() {
-			p.notify("connection lost (" + err.Error() + "), reconnecting")
-			useful = useful || time.Since(p.connectedAt) >= backoffResetAfter
-			p.connectedAt = time.Time{}
+		if !l.connectedAt.IsZero() {
+			l.notify("connection lost (" + err.Error() + "), reconnecting")
+			useful = useful || time.Since(l.connectedAt) >= backoffResetAfter
+			l.connectedAt = time.Time{}
 		}
 
 		if useful {

@@ -63,60 +63,60 @@ func newStallDetector(f *sessionFollower) *stallDetector {
 }
 
 // recordFrameReceived records that a frame has arrived.
-func (w *stallDetector) recordFrameReceived() {
-	if w == nil {
+func (d *stallDetector) recordFrameReceived() {
+	if d == nil {
 		return
 	}
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	if w.state == keyLost {
-		w.follower.input.setStalled(false)
-		w.follower.notifyConnectionChange(true)
-		w.follower.Keyboard.OnConnRecovered()
+	if d.state == keyLost {
+		d.follower.input.setStalled(false)
+		d.follower.notifyConnectionChange(true)
+		d.follower.Keyboard.OnConnRecovered()
 	}
 
-	w.state = keyAnswered
-	w.isWritingToTerminal = true
-	w.silentSince = time.Time{}
-	w.workstationSlept = false
+	d.state = keyAnswered
+	d.isWritingToTerminal = true
+	d.silentSince = time.Time{}
+	d.workstationSlept = false
 }
 
 // recordAwaitingFrame records that the client waits for the next frame.
-func (w *stallDetector) recordAwaitingFrame() {
-	if w == nil {
+func (d *stallDetector) recordAwaitingFrame() {
+	if d == nil {
 		return
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.isWritingToTerminal = false
-	w.lastActivityAt = wallClock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.isWritingToTerminal = false
+	d.lastActivityAt = wallClock()
 }
 
 // startMeasuringSilence starts measuring a silence. The caller holds the mutex.
-func (w *stallDetector) startMeasuringSilence() {
-	if w.isWritingToTerminal {
+func (d *stallDetector) startMeasuringSilence() {
+	if d.isWritingToTerminal {
 		return
 	}
 	now := wallClock()
-	if now.Sub(w.lastActivityAt) > sleptAfter {
-		w.workstationSlept = true
-		w.silentSince = w.lastActivityAt
-	} else if w.silentSince.IsZero() {
-		w.silentSince = now
+	if now.Sub(d.lastActivityAt) > sleptAfter {
+		d.workstationSlept = true
+		d.silentSince = d.lastActivityAt
+	} else if d.silentSince.IsZero() {
+		d.silentSince = now
 	}
-	w.lastActivityAt = now
+	d.lastActivityAt = now
 }
 
 // appendHeartbeat asks for an answer, so that an idle session is not mistaken for a silent connection.
-func (w *stallDetector) appendHeartbeat(buf []byte) []byte {
-	if w == nil {
+func (d *stallDetector) appendHeartbeat(buf []byte) []byte {
+	if d == nil {
 		return buf
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.startMeasuringSilence()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.startMeasuringSilence()
 	return frame.Append(buf, frame.Ping, []byte(pingProbe))
 }
 
@@ -124,62 +124,62 @@ var errSlept = errors.New("this computer was asleep")
 
 // recordKeystroke starts the wait for an answer. It returns errSlept if the key needs a new connection, which shows whether
 // the user missed output.
-func (w *stallDetector) recordKeystroke() error {
-	if w == nil {
+func (d *stallDetector) recordKeystroke() error {
+	if d == nil {
 		return nil
 	}
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	w.startMeasuringSilence()
-	if w.workstationSlept {
+	d.startMeasuringSilence()
+	if d.workstationSlept {
 		return errSlept
 	}
 
-	if w.state == keyAnswered && !w.isWritingToTerminal {
-		w.state = keyUnanswered
-		w.escalationTimer.Reset(probeAfter)
+	if d.state == keyAnswered && !d.isWritingToTerminal {
+		d.state = keyUnanswered
+		d.escalationTimer.Reset(probeAfter)
 	}
 
 	return nil
 }
 
 // endedConn describes the connection, which has just ended.
-func (w *stallDetector) endedConn() endedConn {
-	if w == nil {
+func (d *stallDetector) endedConn() endedConn {
+	if d == nil {
 		return endedConn{}
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.startMeasuringSilence()
-	return endedConn{startedAt: w.startedAt, silentSince: w.silentSince, endedAt: wallClock()}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.startMeasuringSilence()
+	return endedConn{startedAt: d.startedAt, silentSince: d.silentSince, endedAt: wallClock()}
 }
 
 // escalationDue delivers when probeOrReportLost must be called.
-func (w *stallDetector) escalationDue() <-chan time.Time {
-	if w == nil {
+func (d *stallDetector) escalationDue() <-chan time.Time {
+	if d == nil {
 		return nil
 	}
-	return w.escalationTimer.C
+	return d.escalationTimer.C
 }
 
 // probeOrReportLost takes the next step for an unanswered key. It can append a frame to buf.
-func (w *stallDetector) probeOrReportLost(buf []byte) []byte {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *stallDetector) probeOrReportLost(buf []byte) []byte {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	switch w.state {
+	switch d.state {
 	case keyUnanswered:
-		w.state = keyProbed
-		w.escalationTimer.Reset(lostAfter - probeAfter)
+		d.state = keyProbed
+		d.escalationTimer.Reset(lostAfter - probeAfter)
 		return frame.Append(buf, frame.Ping, []byte(pingProbe))
 	case keyProbed:
-		w.state = keyLost
-		w.follower.input.setStalled(true)
-		w.follower.Keyboard.notifyStalled(w.silentSince)
-		w.follower.notifyConnectionChange(false)
-		w.follower.notifyUser("connection lost (no answer); " + keysWaitNotice)
+		d.state = keyLost
+		d.follower.input.setStalled(true)
+		d.follower.Keyboard.notifyStalled(d.silentSince)
+		d.follower.notifyConnectionChange(false)
+		d.follower.notifyUser("connection lost (no answer); " + keysWaitNotice)
 	}
 
 	return buf

@@ -52,25 +52,25 @@ type watcher struct {
 
 // watchOneConn handles the events of one connection. It returns a nonRetryableError if another
 // connection would not help.
-func (s *watcher) watchOneConn(ctx context.Context) error {
-	q := url.Values{"path": {s.Path}}
-	for name, on := range map[string]bool{"shallow": s.Shallow, "initial": s.ReportExisting} {
+func (w *watcher) watchOneConn(ctx context.Context) error {
+	q := url.Values{"path": {w.Path}}
+	for name, on := range map[string]bool{"shallow": w.Shallow, "initial": w.ReportExisting} {
 		if on {
 			q.Set(name, "")
 		}
 	}
 
-	if s.ResumeToken != "" {
-		q.Set("from", s.ResumeToken)
+	if w.ResumeToken != "" {
+		q.Set("from", w.ResumeToken)
 	}
 
-	resp, err := s.client.request(ctx, http.MethodGet, wire.PathWatch+"?"+q.Encode(), nil, upgradeRequest{})
+	resp, err := w.client.request(ctx, http.MethodGet, wire.PathWatch+"?"+q.Encode(), nil, upgradeRequest{})
 	if err != nil {
 		return finalIfRefused(err)
 	}
 	defer resp.Body.Close()
 
-	s.markConnected()
+	w.markConnected()
 	lines := bufio.NewReaderSize(resp.Body, maxEventBytes)
 	for {
 		line, err := lines.ReadSlice('\n')
@@ -88,8 +88,8 @@ func (s *watcher) watchOneConn(ctx context.Context) error {
 			return &nonRetryableError{fmt.Errorf("cannot read an event from the agent: %w", err)}
 		}
 
-		s.ResumeToken = ev.ResumeToken
-		if err := s.onEvent(ev); err != nil {
+		w.ResumeToken = ev.ResumeToken
+		if err := w.onEvent(ev); err != nil {
 			return &nonRetryableError{err}
 		}
 		if ev.Event == wire.WatchEnded && ev.Error != nil {

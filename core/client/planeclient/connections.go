@@ -27,8 +27,8 @@ type TransportPool struct {
 type transportPoolKey struct{}
 
 // NewContext returns a context that carries this pool. Pass it as Options.PoolContext to make a client use the pool.
-func (k *TransportPool) NewContext(ctx context.Context) context.Context {
-	return context.WithValue(ctx, transportPoolKey{}, k)
+func (p *TransportPool) NewContext(ctx context.Context) context.Context {
+	return context.WithValue(ctx, transportPoolKey{}, p)
 }
 
 // pooledTransport returns the HTTP transport for a client. `kept` reports whether the transport is shared with other

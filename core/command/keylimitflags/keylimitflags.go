@@ -33,30 +33,30 @@ type Options struct {
 }
 
 // Flags returns the flags.
-func (n *Options) Flags() command.Flags {
+func (o *Options) Flags() command.Flags {
 	return command.Flags{
-		command.Strings(&n.allowedCommands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
-		command.Strings(&n.allowedScriptFiles, "allow-script", "let the keys run only the current contents of the script `FILE`, without arguments; can be repeated"),
-		command.Bool(&n.allowSendingFiles, "allow-files", "let the keys send files to the --allow-script scripts, with --file and --each"),
-		command.Strings(&n.allowedReleases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
-		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").TrackSet(&n.untilSet),
-		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate for the plane"),
+		command.Strings(&o.allowedCommands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
+		command.Strings(&o.allowedScriptFiles, "allow-script", "let the keys run only the current contents of the script `FILE`, without arguments; can be repeated"),
+		command.Bool(&o.allowSendingFiles, "allow-files", "let the keys send files to the --allow-script scripts, with --file and --each"),
+		command.Strings(&o.allowedReleases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
+		command.String(&o.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").TrackSet(&o.untilSet),
+		command.Bool(&o.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate for the plane"),
 	}
 }
 
 // TeamFlags returns Flags, and those that only a team's list takes.
-func (n *Options) TeamFlags() command.Flags {
-	return n.Flags().With(
-		command.Bool(&n.allowReadingReleaseFiles, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
-		command.Strings(&n.allowedFetchDirs, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
-		command.Bool(&n.viewOnly, "view", "let the keys read only state, not output"),
+func (o *Options) TeamFlags() command.Flags {
+	return o.Flags().With(
+		command.Bool(&o.allowReadingReleaseFiles, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
+		command.Strings(&o.allowedFetchDirs, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
+		command.Bool(&o.viewOnly, "view", "let the keys read only state, not output"),
 	)
 }
 
 // LimitKeys returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
 // would have to be merged.
-func (n *Options) LimitKeys(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
-	flags, err := n.validatedLimits(now)
+func (o *Options) LimitKeys(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
+	flags, err := o.validatedLimits(now)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (n *Options) LimitKeys(keys []wire.Signer, now time.Time) ([]wire.Signer, e
 	keys = slices.Clone(keys)
 	for i := range keys {
 		key := &keys[i]
-		key.OrdersOnly = key.OrdersOnly || n.ordersOnly || flags != nil
+		key.OrdersOnly = key.OrdersOnly || o.ordersOnly || flags != nil
 		if flags == nil {
 			continue
 		}
@@ -78,16 +78,16 @@ func (n *Options) LimitKeys(keys []wire.Signer, now time.Time) ([]wire.Signer, e
 }
 
 // HasOnlyUntil reports whether --until is the only flag that was given.
-func (n *Options) HasOnlyUntil() bool {
-	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.allowSendingFiles, n.viewOnly, n.allowReadingReleaseFiles}, true)
-	hasList := len(n.allowedCommands)+len(n.allowedScriptFiles)+len(n.allowedReleases)+len(n.allowedFetchDirs) > 0
-	return n.untilSet && !hasSwitch && !hasList
+func (o *Options) HasOnlyUntil() bool {
+	hasSwitch := slices.Contains([]bool{o.ordersOnly, o.allowSendingFiles, o.viewOnly, o.allowReadingReleaseFiles}, true)
+	hasList := len(o.allowedCommands)+len(o.allowedScriptFiles)+len(o.allowedReleases)+len(o.allowedFetchDirs) > 0
+	return o.untilSet && !hasSwitch && !hasList
 }
 
 // UpdateExpiringKeys returns those of the keys that have an end, with the end of --until. Their other limits stay.
 // HasOnlyUntil must be true.
-func (n *Options) UpdateExpiringKeys(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
-	flags, err := n.validatedLimits(now)
+func (o *Options) UpdateExpiringKeys(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
+	flags, err := o.validatedLimits(now)
 	if err != nil {
 		return nil, err
 	}
@@ -104,12 +104,12 @@ func (n *Options) UpdateExpiringKeys(keys []wire.Signer, now time.Time) (moved [
 }
 
 // validatedLimits returns the limits that the flags give, or nil.
-func (n *Options) validatedLimits(now time.Time) (*wire.SignerLimits, error) {
-	limits, err := n.parse(now)
+func (o *Options) validatedLimits(now time.Time) (*wire.SignerLimits, error) {
+	limits, err := o.parse(now)
 	if err != nil || isEmpty(limits) {
 		return nil, err
 	}
-	return limits, n.checkCombination(limits)
+	return limits, o.checkCombination(limits)
 }
 
 func isEmpty(limits *wire.SignerLimits) bool {
@@ -117,12 +117,12 @@ func isEmpty(limits *wire.SignerLimits) bool {
 }
 
 // checkCombination refuses limits that contradict each other.
-func (n *Options) checkCombination(limits *wire.SignerLimits) error {
+func (o *Options) checkCombination(limits *wire.SignerLimits) error {
 	scripts := signerfile.RunnableScripts(limits)
 	confines := len(limits.AllowedCommands)+len(scripts) > 0
 	publishesFiles := limits.AllowFiles && len(limits.PublishableReleases) > 0
 	switch {
-	case limits.ViewOnly && (confines || len(limits.FetchDirs) > 0 || n.ordersOnly):
+	case limits.ViewOnly && (confines || len(limits.FetchDirs) > 0 || o.ordersOnly):
 		return fault.Usagef("cannot combine --view with other permissions").WithHint("omit --view; every key in a team can already view status")
 	case limits.AllowFiles && len(scripts) == 0:
 		return fault.Usagef("--allow-files needs --allow-script")
@@ -137,13 +137,13 @@ func (n *Options) checkCombination(limits *wire.SignerLimits) error {
 
 // AmendKeyLimits returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other
 // limits stay.
-func (n *Options) AmendKeyLimits(key wire.Signer, now time.Time) (wire.Signer, error) {
-	given, err := n.parse(now)
+func (o *Options) AmendKeyLimits(key wire.Signer, now time.Time) (wire.Signer, error) {
+	given, err := o.parse(now)
 	if err != nil {
 		return key, err
 	}
 
-	key.OrdersOnly = key.OrdersOnly || n.ordersOnly
+	key.OrdersOnly = key.OrdersOnly || o.ordersOnly
 	if isEmpty(given) {
 		return key, nil
 	}
@@ -152,7 +152,7 @@ func (n *Options) AmendKeyLimits(key wire.Signer, now time.Time) (wire.Signer, e
 	replaceIfGiven(&limits.AllowedCommands, given.AllowedCommands)
 	limits.AllowedScripts = signerfile.RunnableScripts(&limits)
 	replaceIfGiven(&limits.AllowedScripts, signerfile.RunnableScripts(given))
-	if n.allowReadingReleaseFiles || signerfile.MayMakeReleasePatches(key) {
+	if o.allowReadingReleaseFiles || signerfile.MayMakeReleasePatches(key) {
 		limits.AllowedScripts = append(limits.AllowedScripts, signerfile.PatchRight)
 	}
 
@@ -163,7 +163,7 @@ func (n *Options) AmendKeyLimits(key wire.Signer, now time.Time) (wire.Signer, e
 	limits.ValidUntil = cmp.Or(given.ValidUntil, limits.ValidUntil)
 	key.OrdersOnly = true
 	key.Limits = &limits
-	return key, n.checkCombination(&limits)
+	return key, o.checkCombination(&limits)
 }
 
 func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given []T) {
@@ -173,23 +173,23 @@ func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given
 }
 
 // parse returns the values of the flags. It does not check their combination.
-func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
-	limits := &wire.SignerLimits{AllowFiles: n.allowSendingFiles, PublishableReleases: slices.Compact(slices.Sorted(slices.Values(n.allowedReleases)))}
+func (o *Options) parse(now time.Time) (*wire.SignerLimits, error) {
+	limits := &wire.SignerLimits{AllowFiles: o.allowSendingFiles, PublishableReleases: slices.Compact(slices.Sorted(slices.Values(o.allowedReleases)))}
 	for _, name := range limits.PublishableReleases {
 		if err := wire.CheckReleaseName(name); err != nil {
 			return nil, fault.Usagef("--allow-release %q: %w", name, err)
 		}
 	}
 
-	limits.ViewOnly = n.viewOnly
-	for _, dir := range n.allowedFetchDirs {
+	limits.ViewOnly = o.viewOnly
+	for _, dir := range o.allowedFetchDirs {
 		if err := signerfile.CheckFetchDir(filepath.Clean(dir)); err != nil {
 			return nil, fault.Usagef("--allow-fetch %q: %w", dir, err)
 		}
 		limits.FetchDirs = append(limits.FetchDirs, filepath.Clean(dir))
 	}
 
-	for _, text := range n.allowedCommands {
+	for _, text := range o.allowedCommands {
 		argv, err := signerfile.ParseCommand(text)
 		if err != nil {
 			return nil, fault.Usagef("--allow: %w", err)
@@ -197,7 +197,7 @@ func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
 		limits.AllowedCommands = append(limits.AllowedCommands, argv)
 	}
 
-	for _, file := range n.allowedScriptFiles {
+	for _, file := range o.allowedScriptFiles {
 		script, err := readAllowedScript(file)
 		if err != nil {
 			return nil, fault.Usagef("--allow-script: %w", err)
@@ -205,17 +205,17 @@ func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
 		limits.AllowedScripts = append(limits.AllowedScripts, script)
 	}
 
-	if n.allowReadingReleaseFiles {
+	if o.allowReadingReleaseFiles {
 		limits.AllowedScripts = append(limits.AllowedScripts, signerfile.PatchRight)
 	}
 
-	if n.untilSet {
-		until, err := parseDate(n.until)
+	if o.untilSet {
+		until, err := parseDate(o.until)
 		if err != nil {
 			return nil, fault.Usagef("--until: %w", err)
 		}
 		if !until.After(now) {
-			return nil, fault.Usagef("--until: %s is in the past", n.until)
+			return nil, fault.Usagef("--until: %s is in the past", o.until)
 		}
 		limits.ValidUntil = wire.Time{Time: until}
 	}

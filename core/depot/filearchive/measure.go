@@ -42,7 +42,7 @@ func Measure(paths []string) (PackEstimate, error) {
 	return s, nil
 }
 
-func (s *PackEstimate) addTree(top string) error {
+func (e *PackEstimate) addTree(top string) error {
 	root, err := filepath.EvalSymlinks(top)
 	if err != nil {
 		return err
@@ -53,24 +53,24 @@ func (s *PackEstimate) addTree(top string) error {
 			return err
 		}
 
-		s.entryCount++
+		e.entryCount++
 		if info.Mode().IsRegular() {
-			s.ContentBytes += info.Size()
+			e.ContentBytes += info.Size()
 		}
-		if s.ContentBytes > MaxBytes || s.entryCount > MaxEntries {
+		if e.ContentBytes > MaxBytes || e.entryCount > MaxEntries {
 			return ErrTooLarge
 		}
 
 		below, _ := filepath.Rel(root, path) // Walk has joined them
-		for _, loss := range s.lossesOf(path, below, info) {
-			s.PathsByLoss[loss] = append(s.PathsByLoss[loss], filepath.Join(filepath.Base(top), below))
+		for _, loss := range e.lossesOf(path, below, info) {
+			e.PathsByLoss[loss] = append(e.PathsByLoss[loss], filepath.Join(filepath.Base(top), below))
 		}
 
 		return nil
 	})
 }
 
-func (s *PackEstimate) lossesOf(path, below string, info fs.FileInfo) (losses []LostProperty) {
+func (e *PackEstimate) lossesOf(path, below string, info fs.FileInfo) (losses []LostProperty) {
 	if info.Mode()&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky) != 0 {
 		losses = append(losses, LosesSpecialModeBits)
 	}
@@ -87,10 +87,10 @@ func (s *PackEstimate) lossesOf(path, below string, info fs.FileInfo) (losses []
 
 	if st := info.Sys().(*syscall.Stat_t); st.Nlink > 1 {
 		id := [2]uint64{uint64(st.Dev), st.Ino}
-		if s.seenHardLinks[id] {
+		if e.seenHardLinks[id] {
 			losses = append(losses, LosesHardLink)
 		}
-		s.seenHardLinks[id] = true
+		e.seenHardLinks[id] = true
 	}
 
 	return losses

@@ -115,8 +115,8 @@ type patchWriter struct {
 }
 
 // diffEntry describes one entry of the target. "old" is empty if the base does not contain its path.
-func (m *patchWriter) diffEntry(ctx context.Context, old, current span) error {
-	stretches, err := findShiftedRanges(ctx, old.readerIn(m.base), current.readerIn(m.target))
+func (w *patchWriter) diffEntry(ctx context.Context, old, current span) error {
+	stretches, err := findShiftedRanges(ctx, old.readerIn(w.base), current.readerIn(w.target))
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (m *patchWriter) diffEntry(ctx context.Context, old, current span) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := m.diffRange(old, current.slice(at, min(at+maxLiteralBytes, s.to)), at+s.shiftToBase); err != nil {
+			if err := w.diffRange(old, current.slice(at, min(at+maxLiteralBytes, s.to)), at+s.shiftToBase); err != nil {
 				return err
 			}
 		}
@@ -135,14 +135,14 @@ func (m *patchWriter) diffEntry(ctx context.Context, old, current span) error {
 }
 
 // diffRange describes up to maxLiteralBytes bytes of the target, by comparing them with the old entry from position "at".
-func (m *patchWriter) diffRange(old, part span, at int64) error {
+func (w *patchWriter) diffRange(old, part span, at int64) error {
 	opposite := old.slice(at, at+part.Length)
-	before, err := readSpan(m.baseBuf, m.base, opposite)
+	before, err := readSpan(w.baseBuf, w.base, opposite)
 	if err != nil {
 		return err
 	}
 
-	after, err := readSpan(m.targetBuf, m.target, part)
+	after, err := readSpan(w.targetBuf, w.target, part)
 	if err != nil {
 		return err
 	}
@@ -154,18 +154,18 @@ func (m *patchWriter) diffRange(old, part span, at int64) error {
 		changed = len(after)
 	}
 
-	if !m.pieceHasRoom(changed, window) {
-		if err := m.writePiece(); err != nil {
+	if !w.pieceHasRoom(changed, window) {
+		if err := w.writePiece(); err != nil {
 			return err
 		}
 	}
 
 	if window.Length > 0 {
-		m.dictionaryWindows = append(m.dictionaryWindows, window)
-		m.windowBytes += window.Length
+		w.dictionaryWindows = append(w.dictionaryWindows, window)
+		w.windowBytes += window.Length
 	}
 
-	m.diffBlocks(before, after, opposite.Offset)
+	w.diffBlocks(before, after, opposite.Offset)
 	return nil
 }
 
@@ -174,29 +174,29 @@ func readSpan(buffer []byte, archive io.ReaderAt, s span) ([]byte, error) {
 	return buffer[:s.Length], err
 }
 
-func (m *patchWriter) pieceHasRoom(newBytes int, window span) bool {
-	bytesFit := len(m.literalBytes)+newBytes <= maxLiteralBytes && m.windowBytes+window.Length <= maxDictionary
-	spansFit := len(m.steps)+maxLiteralBytes/blockSize <= maxSpans && len(m.dictionaryWindows) < maxSpans
+func (w *patchWriter) pieceHasRoom(newBytes int, window span) bool {
+	bytesFit := len(w.literalBytes)+newBytes <= maxLiteralBytes && w.windowBytes+window.Length <= maxDictionary
+	spansFit := len(w.steps)+maxLiteralBytes/blockSize <= maxSpans && len(w.dictionaryWindows) < maxSpans
 	return bytesFit && spansFit
 }
 
 // diffBlocks takes each unchanged block from the base, where "before" begins at the offset.
-func (m *patchWriter) diffBlocks(before, after []byte, offset int64) {
+func (w *patchWriter) diffBlocks(before, after []byte, offset int64) {
 	for block := range slices.Chunk(after, blockSize) {
 		step := span{offset, int64(len(block))}
 		if !bytes.HasPrefix(before, block) {
 			step.Offset = literalOffset
-			m.literalBytes = append(m.literalBytes, block...)
+			w.literalBytes = append(w.literalBytes, block...)
 		}
-		m.addStep(step)
+		w.addStep(step)
 		before = before[min(len(block), len(before)):]
 		offset += step.Length
 	}
 }
 
-func (m *patchWriter) addStep(step span) {
-	if len(m.steps) > 0 {
-		last := &m.steps[len(m.steps)-1]
+func (w *patchWriter) addStep(step span) {
+	if len(w.steps) > 0 {
+		last := &w.steps[len(w.steps)-1]
 		bothNew := last.Offset == literalOffset && step.Offset == literalOffset
 		adjacent := last.Offset != literalOffset && last.end() == step.Offset
 		if bothNew || adjacent {
@@ -204,49 +204,49 @@ func (m *patchWriter) addStep(step span) {
 			return
 		}
 	}
-	m.steps = append(m.steps, step)
+	w.steps = append(w.steps, step)
 }
 
-func (m *patchWriter) writePiece() error {
-	frame, err := m.compressLiterals()
+func (w *patchWriter) writePiece() error {
+	frame, err := w.compressLiterals()
 	if err != nil {
 		return err
 	}
 
 	var piece bytes.Buffer // a write to it cannot fail
-	binary.Write(&piece, binary.BigEndian, pieceHeader{uint32(len(m.steps)), uint32(len(m.dictionaryWindows)), uint32(len(frame))})
-	binary.Write(&piece, binary.BigEndian, slices.Concat(m.steps, m.dictionaryWindows))
+	binary.Write(&piece, binary.BigEndian, pieceHeader{uint32(len(w.steps)), uint32(len(w.dictionaryWindows)), uint32(len(frame))})
+	binary.Write(&piece, binary.BigEndian, slices.Concat(w.steps, w.dictionaryWindows))
 	piece.Write(frame)
 
-	m.remainingPatchBudget -= int64(piece.Len())
-	if m.remainingPatchBudget < 0 {
+	w.remainingPatchBudget -= int64(piece.Len())
+	if w.remainingPatchBudget < 0 {
 		return ErrTooDifferent
 	}
 
-	m.steps = nil
-	m.dictionaryWindows = nil
-	m.windowBytes = 0
-	m.literalBytes = m.literalBytes[:0]
-	_, err = piece.WriteTo(m.patch)
+	w.steps = nil
+	w.dictionaryWindows = nil
+	w.windowBytes = 0
+	w.literalBytes = w.literalBytes[:0]
+	_, err = piece.WriteTo(w.patch)
 	return err
 }
 
 // compressLiterals returns the frame of the piece.
-func (m *patchWriter) compressLiterals() ([]byte, error) {
-	dictionary, err := readDictionary(m.dictionary, m.base, m.dictionaryWindows)
-	if err != nil || len(m.literalBytes) == 0 {
+func (w *patchWriter) compressLiterals() ([]byte, error) {
+	dictionary, err := readDictionary(w.dictionary, w.base, w.dictionaryWindows)
+	if err != nil || len(w.literalBytes) == 0 {
 		return nil, err
 	}
 
 	var frame bytes.Buffer
-	if err := m.encoder.ResetWithOptions(&frame, zstd.WithEncoderDictRaw(dictionaryID, dictionary)); err != nil {
+	if err := w.encoder.ResetWithOptions(&frame, zstd.WithEncoderDictRaw(dictionaryID, dictionary)); err != nil {
 		return nil, err
 	}
 
-	if _, err := m.encoder.Write(m.literalBytes); err != nil {
+	if _, err := w.encoder.Write(w.literalBytes); err != nil {
 		return nil, err
 	}
 
-	err = m.encoder.Close()
+	err = w.encoder.Close()
 	return frame.Bytes(), err
 }

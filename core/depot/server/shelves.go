@@ -44,10 +44,10 @@ type objectMeta struct {
 	Signer   string    `json:"signer"` // the fingerprint of the key that has put it
 }
 
-func (l objectMeta) expired(now time.Time) bool { return !l.Until.IsZero() && !now.Before(l.Until) }
+func (m objectMeta) expired(now time.Time) bool { return !m.Until.IsZero() && !now.Before(m.Until) }
 
 // baseName returns the last element of the path.
-func (l objectMeta) baseName() string { return filepath.Base(l.Path) }
+func (m objectMeta) baseName() string { return filepath.Base(m.Path) }
 
 var errNotOwnObject = errors.New("a key without full access can delete only objects that it uploaded")
 

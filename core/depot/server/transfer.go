@@ -33,19 +33,19 @@ func newIdleDeadline(w http.ResponseWriter) *idleDeadline {
 	return &idleDeadline{controller: http.NewResponseController(w)}
 }
 
-func (t *idleDeadline) extend() {
+func (d *idleDeadline) extend() {
 	deadline := time.Now().Add(idleTimeout)
-	t.controller.SetReadDeadline(deadline)
-	t.controller.SetWriteDeadline(deadline)
-	if t.interrupted.Load() {
-		t.interrupt()
+	d.controller.SetReadDeadline(deadline)
+	d.controller.SetWriteDeadline(deadline)
+	if d.interrupted.Load() {
+		d.interrupt()
 	}
 }
 
 // interrupt makes the current and all later reads from the connection fail. It is safe for concurrent use.
-func (t *idleDeadline) interrupt() {
-	t.interrupted.Store(true)
-	t.controller.SetReadDeadline(time.Now())
+func (d *idleDeadline) interrupt() {
+	d.interrupted.Store(true)
+	d.controller.SetReadDeadline(time.Now())
 }
 
 // downloadReader is an object that is being sent.
@@ -54,9 +54,9 @@ type downloadReader struct {
 	*idleDeadline
 }
 
-func (o downloadReader) Read(p []byte) (int, error) {
-	o.extend()
-	return o.ReadSeeker.Read(p)
+func (r downloadReader) Read(p []byte) (int, error) {
+	r.extend()
+	return r.ReadSeeker.Read(p)
 }
 
 // uploadReader is the body of an upload.
@@ -65,9 +65,9 @@ type uploadReader struct {
 	*idleDeadline
 }
 
-func (i uploadReader) Read(p []byte) (int, error) {
-	i.extend()
-	n, err := i.body.Read(p)
+func (r uploadReader) Read(p []byte) (int, error) {
+	r.extend()
+	n, err := r.body.Read(p)
 	if err != nil && err != io.EOF {
 		err = errCutOff
 	}

@@ -41,13 +41,13 @@ type unauthenticatedConns struct {
 type connKey struct{}
 
 // trackConn is an http.Server.ConnContext.
-func (s *unauthenticatedConns) trackConn(ctx context.Context, conn net.Conn) context.Context {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.graceTimers == nil {
-		s.graceTimers = map[net.Conn]*time.Timer{}
+func (u *unauthenticatedConns) trackConn(ctx context.Context, conn net.Conn) context.Context {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.graceTimers == nil {
+		u.graceTimers = map[net.Conn]*time.Timer{}
 	}
-	s.graceTimers[conn] = time.AfterFunc(authGracePeriod, func() { s.markPastGrace(conn) })
+	u.graceTimers[conn] = time.AfterFunc(authGracePeriod, func() { u.markPastGrace(conn) })
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
@@ -57,16 +57,16 @@ func connOf(r *http.Request) net.Conn {
 	return conn
 }
 
-func (s *unauthenticatedConns) markPastGrace(conn net.Conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.graceTimers[conn] == nil {
+func (u *unauthenticatedConns) markPastGrace(conn net.Conn) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.graceTimers[conn] == nil {
 		return
 	}
-	s.pastGrace = append(s.pastGrace, conn)
-	if len(s.pastGrace) > maxPastGrace {
-		closeRawConn(s.pastGrace[0])
-		s.pastGrace = slices.Delete(s.pastGrace, 0, 1)
+	u.pastGrace = append(u.pastGrace, conn)
+	if len(u.pastGrace) > maxPastGrace {
+		closeRawConn(u.pastGrace[0])
+		u.pastGrace = slices.Delete(u.pastGrace, 0, 1)
 	}
 }
 
@@ -81,22 +81,22 @@ func closeRawConn(conn net.Conn) {
 }
 
 // onConnState is an http.Server.ConnState.
-func (s *unauthenticatedConns) onConnState(conn net.Conn, state http.ConnState) {
+func (u *unauthenticatedConns) onConnState(conn net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
-		s.untrackConn(conn)
+		u.untrackConn(conn)
 	}
 }
 
 // markAuthenticated exempts the caller from the limits, for as long as its connection lasts.
-func (s *unauthenticatedConns) markAuthenticated(r *http.Request) { s.untrackConn(connOf(r)) }
+func (u *unauthenticatedConns) markAuthenticated(r *http.Request) { u.untrackConn(connOf(r)) }
 
-func (s *unauthenticatedConns) untrackConn(conn net.Conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if timer := s.graceTimers[conn]; timer != nil {
+func (u *unauthenticatedConns) untrackConn(conn net.Conn) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if timer := u.graceTimers[conn]; timer != nil {
 		timer.Stop()
-		delete(s.graceTimers, conn)
-		s.pastGrace = slices.DeleteFunc(s.pastGrace, func(c net.Conn) bool { return c == conn })
+		delete(u.graceTimers, conn)
+		u.pastGrace = slices.DeleteFunc(u.pastGrace, func(c net.Conn) bool { return c == conn })
 	}
 }
 
@@ -134,15 +134,15 @@ func (b *unverifiedBodyCounter) Write(p []byte) (int, error) {
 }
 
 // trackBody returns a writer that counts for maxUnverifiedBytes, until release() is called.
-func (s *unauthenticatedConns) trackBody(r *http.Request, file *os.File) (_ io.Writer, release func()) {
-	b := &unverifiedBodyCounter{tracker: s, conn: connOf(r), file: file}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.bodies = append(s.bodies, b)
+func (u *unauthenticatedConns) trackBody(r *http.Request, file *os.File) (_ io.Writer, release func()) {
+	b := &unverifiedBodyCounter{tracker: u, conn: connOf(r), file: file}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.bodies = append(u.bodies, b)
 	return b, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.bodies = slices.DeleteFunc(s.bodies, func(other *unverifiedBodyCounter) bool { return other == b })
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.bodies = slices.DeleteFunc(u.bodies, func(other *unverifiedBodyCounter) bool { return other == b })
 	}
 }
 

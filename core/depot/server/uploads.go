@@ -42,30 +42,30 @@ type partialUpload struct {
 	released        chan struct{} // closed when that request has ended
 }
 
-func (s *partialUploads) path(u *partialUpload) string { return filepath.Join(s.dir, "upload-"+u.key) }
+func (p *partialUploads) path(u *partialUpload) string { return filepath.Join(p.dir, "upload-"+u.key) }
 
 // takeOver returns the upload of these bytes, which is empty if the key had another one. The caller must release it. A
 // request that holds the key is interrupted, because the loss of its connection may not have been noticed yet.
-func (s *partialUploads) takeOver(ctx context.Context, key, object, mac string, interrupt func()) (*partialUpload, error) {
-	s.mu.Lock()
-	u := s.byKey[key]
+func (p *partialUploads) takeOver(ctx context.Context, key, object, mac string, interrupt func()) (*partialUpload, error) {
+	p.mu.Lock()
+	u := p.byKey[key]
 	for u != nil && u.interruptHolder != nil {
 		u.interruptHolder()
 		released := u.released
-		s.mu.Unlock()
+		p.mu.Unlock()
 		select {
 		case <-released:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		s.mu.Lock()
-		u = s.byKey[key]
+		p.mu.Lock()
+		u = p.byKey[key]
 	}
-	defer s.mu.Unlock()
+	defer p.mu.Unlock()
 
 	if u == nil || u.object != object || u.contentMAC != mac {
 		u = &partialUpload{key: key, object: object, contentMAC: mac}
-		s.byKey[key] = u
+		p.byKey[key] = u
 	}
 
 	u.interruptHolder = interrupt
@@ -74,56 +74,56 @@ func (s *partialUploads) takeOver(ctx context.Context, key, object, mac string, 
 }
 
 // recordAppend records that bytes were appended to the upload's file.
-func (s *partialUploads) recordAppend(u *partialUpload, n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (p *partialUploads) recordAppend(u *partialUpload, n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	u.receivedBytes += int64(n)
-	u.lastWriteAt = s.now()
+	u.lastWriteAt = p.now()
 }
 
 // release ends a hold. Unless "keep" is set, it removes the upload.
-func (s *partialUploads) release(u *partialUpload, keep bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (p *partialUploads) release(u *partialUpload, keep bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	u.interruptHolder = nil
 	close(u.released)
 	if keep && u.receivedBytes > 0 {
-		s.evictLocked()
+		p.evictLocked()
 	} else {
-		s.remove(u)
+		p.remove(u)
 	}
 }
 
 // isInProgress reports whether the upload of an object makes progress.
-func (s *partialUploads) isInProgress(key, object string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	u := s.byKey[key]
-	return u != nil && u.object == object && s.now().Sub(u.lastWriteAt) < activeUploadWindow
+func (p *partialUploads) isInProgress(key, object string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	u := p.byKey[key]
+	return u != nil && u.object == object && p.now().Sub(u.lastWriteAt) < activeUploadWindow
 }
 
-func (s *partialUploads) sweep() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.evictLocked()
+func (p *partialUploads) sweep() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.evictLocked()
 }
 
 // evictLocked removes the uploads that are too old, and the oldest ones beyond the limit. The caller holds the mutex.
-func (s *partialUploads) evictLocked() {
-	newestFirst := slices.SortedFunc(maps.Values(s.byKey), func(a, b *partialUpload) int { return b.lastWriteAt.Compare(a.lastWriteAt) })
+func (p *partialUploads) evictLocked() {
+	newestFirst := slices.SortedFunc(maps.Values(p.byKey), func(a, b *partialUpload) int { return b.lastWriteAt.Compare(a.lastWriteAt) })
 	var used int64
 	for _, u := range newestFirst {
 		if u.interruptHolder != nil {
 			continue
 		}
 		used += depot.QuotaCost(u.receivedBytes)
-		if used > s.maxIdleBytes || s.now().Sub(u.lastWriteAt) > uploadRetention {
-			s.remove(u)
+		if used > p.maxIdleBytes || p.now().Sub(u.lastWriteAt) > uploadRetention {
+			p.remove(u)
 		}
 	}
 }
 
-func (s *partialUploads) remove(u *partialUpload) {
-	delete(s.byKey, u.key)
-	os.Remove(s.path(u)) // the next start removes what stays
+func (p *partialUploads) remove(u *partialUpload) {
+	delete(p.byKey, u.key)
+	os.Remove(p.path(u)) // the next start removes what stays
 }

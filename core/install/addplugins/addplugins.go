@@ -47,8 +47,8 @@ type Composer struct {
 // onceCache remembers the first result for each key.
 type onceCache[T any] struct{ byKey sync.Map }
 
-func (r *onceCache[T]) get(key string, compute func() (T, error)) (T, error) {
-	first, _ := r.byKey.LoadOrStore(key, sync.OnceValues(compute))
+func (c *onceCache[T]) get(key string, compute func() (T, error)) (T, error) {
+	first, _ := c.byKey.LoadOrStore(key, sync.OnceValues(compute))
 	return first.(func() (T, error))()
 }
 

@@ -58,18 +58,18 @@ type WorkstationKeys struct {
 }
 
 // NextKeyStep returns the first step that the server still needs.
-func (r *KeyChange) NextKeyStep(now KeyState, here WorkstationKeys) KeyStep {
-	hasOldIntermediate := now.IntermediatePin == r.Old.IntermediatePin
+func (c *KeyChange) NextKeyStep(now KeyState, here WorkstationKeys) KeyStep {
+	hasOldIntermediate := now.IntermediatePin == c.Old.IntermediatePin
 	// Both keys must end up on one workstation, which may be another administrator's than at first.
 	willGetRootKey := hasOldIntermediate || now.HasInterimKey || now.HasFinalKey
 	switch {
 	case now.HasRecoveryKey:
 		return MoveRecoveryKey
-	case now.Recipient == r.Old.Recipient, willGetRootKey && now.Recipient != here.Recipient:
+	case now.Recipient == c.Old.Recipient, willGetRootKey && now.Recipient != here.Recipient:
 		return NewRecoveryKey
 	case now.NextRootPin != "":
 		return RotateToNext
-	case hasOldIntermediate && now.RootPin == r.Old.RootPin:
+	case hasOldIntermediate && now.RootPin == c.Old.RootPin:
 		return NewInterimRoot
 	case !here.KnowsRoot:
 		return FollowRoot
@@ -79,11 +79,11 @@ func (r *KeyChange) NextKeyStep(now KeyState, here WorkstationKeys) KeyStep {
 		return NewFinalRoot
 	case now.HasFinalKey:
 		return MoveRootKey
-	case now.DepotPin == r.Old.DepotPin:
+	case now.DepotPin == c.Old.DepotPin:
 		return NewDepotKey
 	case !here.KnowsDepotPin:
 		return FollowDepot
-	case r.Old.GateVersion > 0 && now.GateVersion == r.Old.GateVersion:
+	case c.Old.GateVersion > 0 && now.GateVersion == c.Old.GateVersion:
 		return RotateGate
 	}
 	return KeysAreNew

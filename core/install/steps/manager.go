@@ -92,9 +92,9 @@ func (inst *Installation) CloseManagerPlugin() {
 }
 
 // CloseManager stops the plugin of a service manager.
-func (e *Deps) CloseManager(m osservice.ManagerPlugin) {
+func (d *Deps) CloseManager(m osservice.ManagerPlugin) {
 	if err := m.Close(); err != nil {
-		e.Verbosef("cannot stop the service manager plugin: %v", err)
+		d.Verbosef("cannot stop the service manager plugin: %v", err)
 	}
 }
 

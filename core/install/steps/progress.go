@@ -32,12 +32,12 @@ type StepRunner struct {
 }
 
 // NewStepRunner returns the progress of an operation that has not run a step yet.
-func (e *Deps) NewStepRunner(host string) *StepRunner {
-	return &StepRunner{deps: e, Result: &wire.InstallResult{Schema: wire.SchemaInstall, SSHHost: host, Steps: []wire.InstallStep{}}}
+func (d *Deps) NewStepRunner(host string) *StepRunner {
+	return &StepRunner{deps: d, Result: &wire.InstallResult{Schema: wire.SchemaInstall, SSHHost: host, Steps: []wire.InstallStep{}}}
 }
 
 // RunStep runs do() as one step, and records the result.
-func (p *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) error {
+func (r *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) error {
 	limit := StepTimeout
 	if name == "admit" {
 		limit = admitTimeout
@@ -47,7 +47,7 @@ func (p *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) erro
 	defer cancel()
 
 	begin := time.Now()
-	p.deps.Progressf("%s", name)
+	r.deps.Progressf("%s", name)
 	skipped, detail, err := do(ctx)
 	s := wire.InstallStep{Name: name, Status: wire.StepOK, DurationMS: time.Since(begin).Milliseconds(), Detail: detail}
 	switch {
@@ -58,30 +58,30 @@ func (p *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) erro
 		s.Status = wire.StepSkipped
 	}
 
-	p.reportStep(s)
+	r.reportStep(s)
 	return err
 }
 
 // changingSteps change the machine or its record, unless they are skipped. The other steps only check or wait.
 var changingSteps = []string{"admit", "upload", "verify", "credential", StepService, stepRestart, "rollback", "delete", "files", "keys"}
 
-func (p *StepRunner) reportStep(s wire.InstallStep) {
+func (r *StepRunner) reportStep(s wire.InstallStep) {
 	if s.Status == wire.StepOK && slices.Contains(changingSteps, s.Name) {
-		p.Result.Changed = true
+		r.Result.Changed = true
 	}
-	p.Result.Steps = append(p.Result.Steps, s)
-	p.deps.OnStep(s)
+	r.Result.Steps = append(r.Result.Steps, s)
+	r.deps.OnStep(s)
 }
 
 // RunSimpleStep runs a step that is never skipped and has no detail.
-func (p *StepRunner) RunSimpleStep(ctx context.Context, name string, do func(context.Context) error) error {
-	return p.RunStep(ctx, name, func(ctx context.Context) (bool, string, error) { return false, "", do(ctx) })
+func (r *StepRunner) RunSimpleStep(ctx context.Context, name string, do func(context.Context) error) error {
+	return r.RunStep(ctx, name, func(ctx context.Context) (bool, string, error) { return false, "", do(ctx) })
 }
 
 // RunSteps runs a table of steps, and stops at the first one that fails.
-func (p *StepRunner) RunSteps(ctx context.Context, table []NamedStep) error {
+func (r *StepRunner) RunSteps(ctx context.Context, table []NamedStep) error {
 	for _, s := range table {
-		if err := p.RunStep(ctx, s.Name, s.Do); err != nil {
+		if err := r.RunStep(ctx, s.Name, s.Do); err != nil {
 			return err
 		}
 	}

@@ -146,13 +146,13 @@ func (c *serviceChange) saveOldConfig(ctx context.Context) error {
 	return err
 }
 
-func (r savedServiceConfig) hasExactlyFiles(files []servicestate.FileHash) bool {
-	return slices.Equal(osservice.FileHashes(r.Layout.Files), files)
+func (c savedServiceConfig) hasExactlyFiles(files []servicestate.FileHash) bool {
+	return slices.Equal(osservice.FileHashes(c.Layout.Files), files)
 }
 
 // hasFilesBeforeEdits reports whether the copy has the given files, apart from an administrator's edits.
-func (r savedServiceConfig) hasFilesBeforeEdits(files []servicestate.FileHash) bool {
-	return len(files) > 0 && slices.Equal(r.State.WrittenFiles, files)
+func (c savedServiceConfig) hasFilesBeforeEdits(files []servicestate.FileHash) bool {
+	return len(files) > 0 && slices.Equal(c.State.WrittenFiles, files)
 }
 
 func containsAll(all, some []servicestate.FileHash) bool {

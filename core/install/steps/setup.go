@@ -35,8 +35,8 @@ type Deps struct {
 	Warnf func(format string, args ...any)
 }
 
-func (e *Deps) warn(format string, args ...any) {
-	if e.Warnf != nil {
-		e.Warnf("warning: "+format, args...)
+func (d *Deps) warn(format string, args ...any) {
+	if d.Warnf != nil {
+		d.Warnf("warning: "+format, args...)
 	}
 }

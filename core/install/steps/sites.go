@@ -25,11 +25,11 @@ type InstallLocations struct {
 }
 
 // DirsFor returns the installation directories for a scope. It fails if another host is using them.
-func (s InstallLocations) DirsFor(scope string) (agentpath.Dirs, error) {
-	if scope == agentpath.ScopeUser && s.ConflictingHost != "" {
-		return s.DirsByScope[scope], errHostConflict(s.ConflictingHost, s.DirsByScope[scope].Data)
+func (l InstallLocations) DirsFor(scope string) (agentpath.Dirs, error) {
+	if scope == agentpath.ScopeUser && l.ConflictingHost != "" {
+		return l.DirsByScope[scope], errHostConflict(l.ConflictingHost, l.DirsByScope[scope].Data)
 	}
-	return s.DirsByScope[scope], nil
+	return l.DirsByScope[scope], nil
 }
 
 func errHostConflict(host, data string) error {

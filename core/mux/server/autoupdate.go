@@ -26,38 +26,38 @@ type UpdateTarget struct {
 }
 
 // startAutoUpdate starts Config.AutoUpdate in the background, once per connection, except at a relay. Serve waits for it to
-// finish. The caller holds g.mu.
-func (g *agentdState) startAutoUpdate(version string) {
-	s := g.server
-	if s.AutoUpdate == nil || g.autoUpdateStarted || g.firstHello.RelayPass != nil {
+// finish. The caller holds a.mu.
+func (a *agentdState) startAutoUpdate(version string) {
+	s := a.server
+	if s.AutoUpdate == nil || a.autoUpdateStarted || a.firstHello.RelayPass != nil {
 		return
 	}
 
-	g.autoUpdateStarted = true
+	a.autoUpdateStarted = true
 	s.wg.Go(func() { // this goroutine ends when the connection ends
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 
 		s.wg.Go(func() { // this goroutine ends when the connection ends, or when s.AutoUpdate returns
 			select {
-			case <-g.conn.Done():
+			case <-a.conn.Done():
 				cancel()
 			case <-ctx.Done():
 			}
 		})
 
-		s.AutoUpdate(ctx, UpdateTarget{Hello: g.firstHello, Conn: g.conn, AgentVersion: version, ReportProgress: g.recordUpdateStatus,
+		s.AutoUpdate(ctx, UpdateTarget{Hello: a.firstHello, Conn: a.conn, AgentVersion: version, ReportProgress: a.recordUpdateStatus,
 			AgentStatus: func(ctx context.Context) (*wire.AgentStatus, error) {
-				client := agentclient.New(internalDialer{g.dialer, g})
+				client := agentclient.New(internalDialer{a.dialer, a})
 				defer client.Close()
 				return client.Status(ctx)
 			},
 			HoldOpen: func() func() {
-				g.sharedConn.addBackgroundTasks(1)
+				a.sharedConn.addBackgroundTasks(1)
 				s.addClients(1) // count as a client, so that a retired server waits for the update
 				return func() {
 					s.addClients(-1)
-					g.sharedConn.addBackgroundTasks(-1)
+					a.sharedConn.addBackgroundTasks(-1)
 				}
 			}})
 	})
@@ -69,25 +69,25 @@ type internalDialer struct {
 	agent *agentdState
 }
 
-func (k internalDialer) Token(ctx context.Context, renew bool) (secret.Text, error) {
-	return k.agent.internalToken(ctx, renew)
+func (d internalDialer) Token(ctx context.Context, renew bool) (secret.Text, error) {
+	return d.agent.internalToken(ctx, renew)
 }
 
-func (g *agentdState) recordUpdateStatus(u wire.MuxAgentUpdate, message string) {
-	u.MachineID, u.StateChangedAt = g.machineID, wire.Time{Time: time.Now().UTC()}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.autoUpdateStatus = &u
+func (a *agentdState) recordUpdateStatus(u wire.MuxAgentUpdate, message string) {
+	u.MachineID, u.StateChangedAt = a.machineID, wire.Time{Time: time.Now().UTC()}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.autoUpdateStatus = &u
 	if message != "" {
-		g.pendingNotice = message
+		a.pendingNotice = message
 	}
 }
 
-// appendPendingNotice appends the pending message in g.pendingNotice to the warning. It clears that field, so that only one client
-// gets the message. The caller holds g.mu.
-func (g *agentdState) appendPendingNotice(warning string) string {
-	news := g.pendingNotice
-	g.pendingNotice = ""
+// appendPendingNotice appends the pending message in a.pendingNotice to the warning. It clears that field, so that only one client
+// gets the message. The caller holds a.mu.
+func (a *agentdState) appendPendingNotice(warning string) string {
+	news := a.pendingNotice
+	a.pendingNotice = ""
 	switch {
 	case news == "":
 		return warning
@@ -98,15 +98,15 @@ func (g *agentdState) appendPendingNotice(warning string) string {
 }
 
 // addBackgroundTasks adds n to the number of background tasks that use the connection.
-func (w *sharedConn) addBackgroundTasks(n int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.backgroundTasks += n
-	w.usedAt = time.Now()
+func (s *sharedConn) addBackgroundTasks(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.backgroundTasks += n
+	s.usedAt = time.Now()
 }
 
-func (w *sharedConn) hasBackgroundTasks() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.backgroundTasks > 0
+func (s *sharedConn) hasBackgroundTasks() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.backgroundTasks > 0
 }

@@ -295,11 +295,11 @@ type inProcessStream struct {
 }
 
 // CloseWrite shuts down the sending side of the stream.
-func (o *inProcessStream) CloseWrite() error { return socket.CloseWrite(o.Conn) }
+func (s *inProcessStream) CloseWrite() error { return socket.CloseWrite(s.Conn) }
 
-func (o *inProcessStream) Close() error {
-	defer o.releaseConn()
-	return o.Conn.Close()
+func (s *inProcessStream) Close() error {
+	defer s.releaseConn()
+	return s.Conn.Close()
 }
 
 // ReportOutputGap tells the client that the next n bytes of the session's output are missing, because the

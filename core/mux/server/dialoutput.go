@@ -21,37 +21,37 @@ type dialOutput struct {
 
 // markConnected records the output offset at which the dial succeeded. Clients stop reading at that point, so
 // later output is kept for outputSinceConnected.
-func (s *dialOutput) markConnected() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.connectedOffset = s.droppedBytes + int64(len(s.text))
+func (o *dialOutput) markConnected() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.connectedOffset = o.droppedBytes + int64(len(o.text))
 }
 
 // outputSinceConnected returns the output that was written after markConnected was called. No client has received it.
-func (s *dialOutput) outputSinceConnected() []byte {
-	text, _, _ := s.readFrom(s.connectedOffset)
+func (o *dialOutput) outputSinceConnected() []byte {
+	text, _, _ := o.readFrom(o.connectedOffset)
 	return text
 }
 
 func newDialOutput() *dialOutput { return &dialOutput{grew: make(chan struct{})} }
 
-func (s *dialOutput) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.text = append(s.text, p...)
-	if over := len(s.text) - maxDialOutput; over > 0 {
-		s.text, s.droppedBytes = bytes.Clone(s.text[over:]), s.droppedBytes+int64(over)
+func (o *dialOutput) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.text = append(o.text, p...)
+	if over := len(o.text) - maxDialOutput; over > 0 {
+		o.text, o.droppedBytes = bytes.Clone(o.text[over:]), o.droppedBytes+int64(over)
 	}
-	close(s.grew)
-	s.grew = make(chan struct{})
+	close(o.grew)
+	o.grew = make(chan struct{})
 	return len(p), nil
 }
 
 // readFrom returns the output since the given offset, the offset for the next call, and a channel that is
 // closed when there is more output.
-func (s *dialOutput) readFrom(at int64) (text []byte, next int64, more <-chan struct{}) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	skip := max(0, at-s.droppedBytes)
-	return bytes.Clone(s.text[skip:]), s.droppedBytes + int64(len(s.text)), s.grew
+func (o *dialOutput) readFrom(at int64) (text []byte, next int64, more <-chan struct{}) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	skip := max(0, at-o.droppedBytes)
+	return bytes.Clone(o.text[skip:]), o.droppedBytes + int64(len(o.text)), o.grew
 }

@@ -165,7 +165,7 @@ func (s *Server) isOpenOrDialing(key string) bool {
 	return w.liveConn() != nil || w.dialing != nil
 }
 
-func (w *sharedConn) isForLanes() bool { return w.primaryKey != "" }
+func (s *sharedConn) isForLanes() bool { return s.primaryKey != "" }
 
 // noteFurtherLogin records the outcome of a login, if it was a further one.
 func (s *Server) noteFurtherLogin(w *sharedConn, conn *ssh.Conn, err error) {

@@ -30,32 +30,32 @@ type commandTraffic struct {
 }
 
 // addStream records a command's stream until remove() is called. The stream must pass the size of each read and write to count().
-func (s *trafficTracker) addStream(command string) (count func(bytes int), remove func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (tt *trafficTracker) addStream(command string) (count func(bytes int), remove func()) {
+	tt.mu.Lock()
+	defer tt.mu.Unlock()
 
-	if s.commands == nil {
-		s.commands = map[string]*commandTraffic{}
+	if tt.commands == nil {
+		tt.commands = map[string]*commandTraffic{}
 	}
 
-	t := s.commands[command]
+	t := tt.commands[command]
 	if t == nil {
 		t = new(commandTraffic)
-		s.commands[command] = t
+		tt.commands[command] = t
 	}
 
 	t.streamCount++
 	count = func(bytes int) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		tt.mu.Lock()
+		defer tt.mu.Unlock()
 		t.add(bytes, time.Now())
 	}
 
 	return count, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		tt.mu.Lock()
+		defer tt.mu.Unlock()
 		if t.streamCount--; t.streamCount == 0 {
-			delete(s.commands, command)
+			delete(tt.commands, command)
 		}
 	}
 }
@@ -72,12 +72,12 @@ func (t *commandTraffic) add(bytes int, now time.Time) {
 
 // shouldYield reports whether a copy helps another command by yielding. An unpaced bulk transfer may fill the queue
 // anyway, and the copy would then starve.
-func (s *trafficTracker) shouldYield(asker string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (tt *trafficTracker) shouldYield(asker string) bool {
+	tt.mu.Lock()
+	defer tt.mu.Unlock()
 
 	var hasOther, hasBulk bool
-	for command, t := range s.commands {
+	for command, t := range tt.commands {
 		if command == asker {
 			t.pacesItself = true
 			continue

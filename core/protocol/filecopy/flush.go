@@ -70,91 +70,91 @@ func newFlushSet() flushSet {
 }
 
 // finishItem moves the current entries to the finished ones.
-func (e *flushTracker) finishItem() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (t *flushTracker) finishItem() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	e.awaitingCheckpoint.nonTopLevelCount += e.currentItem.nonTopLevelCount
-	if e.awaitingCheckpoint.nonTopLevelCount <= maxSmallTree {
-		maps.Copy(e.awaitingCheckpoint.paths, e.currentItem.paths)
+	t.awaitingCheckpoint.nonTopLevelCount += t.currentItem.nonTopLevelCount
+	if t.awaitingCheckpoint.nonTopLevelCount <= maxSmallTree {
+		maps.Copy(t.awaitingCheckpoint.paths, t.currentItem.paths)
 	}
-	maps.Copy(e.awaitingCheckpoint.heldFiles, e.currentItem.heldFiles)
-	e.currentItem = newFlushSet()
+	maps.Copy(t.awaitingCheckpoint.heldFiles, t.currentItem.heldFiles)
+	t.currentItem = newFlushSet()
 }
 
 // takeFinished removes and returns the finished entries. The caller must release them.
-func (e *flushTracker) takeFinished() flushSet {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (t *flushTracker) takeFinished() flushSet {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	batch := e.awaitingCheckpoint
-	e.awaitingCheckpoint = newFlushSet()
+	batch := t.awaitingCheckpoint
+	t.awaitingCheckpoint = newFlushSet()
 	return batch
 }
 
-// holdOpen opens an item, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
-func (e *flushTracker) holdOpen(dir *os.File, name string) {
+// holdOpen opens an item, if it is a regular file and descriptors are plentiful. The caller holds t.mu.
+func (t *flushTracker) holdOpen(dir *os.File, name string) {
 	const concurrentCopies = 4
-	if e.heldFileCount >= LookaheadLimit(concurrentCopies) || e.awaitingCheckpoint.heldFiles[name] != nil {
+	if t.heldFileCount >= LookaheadLimit(concurrentCopies) || t.awaitingCheckpoint.heldFiles[name] != nil {
 		return
 	}
 	if file, _, err := openRegularAt(dir, name); err == nil {
-		e.currentItem.heldFiles[name] = file
-		e.heldFileCount++
+		t.currentItem.heldFiles[name] = file
+		t.heldFileCount++
 	}
 }
 
 // closeHeldFiles closes a batch's held files.
-func (e *flushTracker) closeHeldFiles(batch flushSet) {
+func (t *flushTracker) closeHeldFiles(batch flushSet) {
 	for _, file := range batch.heldFiles {
 		file.Close()
 	}
 
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.heldFileCount -= len(batch.heldFiles)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.heldFileCount -= len(batch.heldFiles)
 }
 
-func (e *flushTracker) close() {
-	e.closeHeldFiles(e.currentItem)
-	e.closeHeldFiles(e.awaitingCheckpoint)
+func (t *flushTracker) close() {
+	t.closeHeldFiles(t.currentItem)
+	t.closeHeldFiles(t.awaitingCheckpoint)
 }
 
 // withFile passes an entry to use().
-func (e *flushSet) withFile(root *os.File, at string, use func(*os.File) error) error {
-	if file := e.heldFiles[at]; file != nil {
+func (s *flushSet) withFile(root *os.File, at string, use func(*os.File) error) error {
+	if file := s.heldFiles[at]; file != nil {
 		return use(file)
 	}
 	return withOpenEntry(root, at, use)
 }
 
 // add records an entry, and returns its path. Once the source is too large, it returns "".
-func (e *flushTracker) add(parent *incomingDir, name string) string {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (t *flushTracker) add(parent *incomingDir, name string) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	if e.currentItem.nonTopLevelCount > maxSmallTree {
+	if t.currentItem.nonTopLevelCount > maxSmallTree {
 		return ""
 	}
 
 	at := path.Join(parent.flushPath, name)
-	if !e.currentItem.paths[at] && !parent.holdsTopLevelItems {
-		e.currentItem.nonTopLevelCount++
+	if !t.currentItem.paths[at] && !parent.holdsTopLevelItems {
+		t.currentItem.nonTopLevelCount++
 	}
-	if !e.currentItem.paths[at] && parent.isGroupRoot() {
-		e.holdOpen(parent.fd, name)
+	if !t.currentItem.paths[at] && parent.isGroupRoot() {
+		t.holdOpen(parent.fd, name)
 	}
-	e.currentItem.paths[at] = true
+	t.currentItem.paths[at] = true
 	return at
 }
 
 // shouldFlushPerEntry reports whether to flush the entries rather than their file systems. Files that the user named never wait
 // for other programs.
-func (e *flushSet) shouldFlushPerEntry(unwritten func() int64) bool {
-	if e.nonTopLevelCount == 0 {
+func (s *flushSet) shouldFlushPerEntry(unwritten func() int64) bool {
+	if s.nonTopLevelCount == 0 {
 		return true
 	}
-	return e.nonTopLevelCount <= maxSmallTree && unwritten() >= int64(e.nonTopLevelCount)*flushCostBytes
+	return s.nonTopLevelCount <= maxSmallTree && unwritten() >= int64(s.nonTopLevelCount)*flushCostBytes
 }
 
 // errCannotReopen means that an entry is unreadable, or that another program has moved it.
@@ -162,10 +162,10 @@ var errCannotReopen = errors.New("cannot reopen a copied file")
 
 // flush flushes the entries below root, several at a time so that they share the disk's flushes. It leaves threads for the
 // writers until writersIdle is closed.
-func (e *flushSet) flush(root *os.File, writersIdle <-chan struct{}) error {
-	paths := make(chan string, len(e.paths))
-	for _, at := range slices.Sorted(maps.Keys(e.paths)) {
-		if err := e.withFile(root, at, startWriteback); err != nil {
+func (s *flushSet) flush(root *os.File, writersIdle <-chan struct{}) error {
+	paths := make(chan string, len(s.paths))
+	for _, at := range slices.Sorted(maps.Keys(s.paths)) {
+		if err := s.withFile(root, at, startWriteback); err != nil {
 			return err
 		}
 		paths <- at
@@ -189,7 +189,7 @@ func (e *flushSet) flush(root *os.File, writersIdle <-chan struct{}) error {
 			}
 
 			for at := range paths {
-				if errs[n] = ignoreUnsupported(e.withFile(root, at, syncWithBarrier)); errs[n] != nil {
+				if errs[n] = ignoreUnsupported(s.withFile(root, at, syncWithBarrier)); errs[n] != nil {
 					return
 				}
 			}

@@ -87,134 +87,134 @@ func newFrameConn(ctx context.Context, conn net.Conn, end role, compresses bool,
 // idleTimeoutConn is a connection that sets a new deadline before each read.
 type idleTimeoutConn struct{ net.Conn }
 
-func (p idleTimeoutConn) Read(b []byte) (int, error) {
-	p.SetReadDeadline(time.Now().Add(stallTimeout))
-	return p.Conn.Read(b)
+func (c idleTimeoutConn) Read(b []byte) (int, error) {
+	c.SetReadDeadline(time.Now().Add(stallTimeout))
+	return c.Conn.Read(b)
 }
 
 // queueFrame sends a frame. It waits while the buffer is full.
-func (l *frameConn) queueFrame(frame func([]byte) []byte) error { return l.bufferFrame(frame, 0) }
+func (c *frameConn) queueFrame(frame func([]byte) []byte) error { return c.bufferFrame(frame, 0) }
 
 // queueFrameCorked is like queueFrame, but batches small frames. The batch is sent on the next queueFrame or uncork, or
 // once it reaches gatherSize bytes. Batching pays off because one write costs about the same for thirty small frames as for
 // one.
-func (l *frameConn) queueFrameCorked(frame func([]byte) []byte) error {
-	return l.bufferFrame(frame, gatherSize)
+func (c *frameConn) queueFrameCorked(frame func([]byte) []byte) error {
+	return c.bufferFrame(frame, gatherSize)
 }
 
 // uncork sends the gathered frames.
-func (l *frameConn) uncork() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.corked {
-		l.corked = false
-		l.stateCond.Broadcast()
+func (c *frameConn) uncork() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.corked {
+		c.corked = false
+		c.stateCond.Broadcast()
 	}
 }
 
 // bufferFrame adds a frame to the buffer. If the buffer is then shorter than `enough` bytes, it is not sent
 // until more frames are added or uncork is called.
-func (l *frameConn) bufferFrame(frame func([]byte) []byte, enough int) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (c *frameConn) bufferFrame(frame func([]byte) []byte, enough int) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	for len(l.sendBuf) >= sendBufferSize && l.err == nil && !l.closed {
-		l.stateCond.Wait()
+	for len(c.sendBuf) >= sendBufferSize && c.err == nil && !c.closed {
+		c.stateCond.Wait()
 	}
-	if l.err != nil {
-		return l.err
+	if c.err != nil {
+		return c.err
 	}
-	if l.closed {
+	if c.closed {
 		return io.ErrClosedPipe
 	}
 
-	isDue := len(l.sendBuf) > 0 && !l.corked // the other side may be waiting for a frame that queueFrame has added
-	l.sendBuf = frame(l.sendBuf)
-	l.sentRecently = true
+	isDue := len(c.sendBuf) > 0 && !c.corked // the other side may be waiting for a frame that queueFrame has added
+	c.sendBuf = frame(c.sendBuf)
+	c.sentRecently = true
 
-	l.corked = !isDue && len(l.sendBuf) < enough
-	if !l.corked {
-		l.stateCond.Broadcast()
+	c.corked = !isDue && len(c.sendBuf) < enough
+	if !c.corked {
+		c.stateCond.Broadcast()
 	}
 
 	return nil
 }
 
-func (l *frameConn) sendLoop() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (c *frameConn) sendLoop() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	for {
-		for (len(l.sendBuf) == 0 || l.corked) && l.isOpen() {
-			l.stateCond.Wait()
+		for (len(c.sendBuf) == 0 || c.corked) && c.isOpen() {
+			c.stateCond.Wait()
 		}
-		if l.err != nil || len(l.sendBuf) == 0 {
+		if c.err != nil || len(c.sendBuf) == 0 {
 			return
 		}
 
-		out := l.sendBuf
-		l.sendBuf, l.spareBuf = l.spareBuf[:0], nil
-		l.stateCond.Broadcast()
-		l.mu.Unlock()
+		out := c.sendBuf
+		c.sendBuf, c.spareBuf = c.spareBuf[:0], nil
+		c.stateCond.Broadcast()
+		c.mu.Unlock()
 
-		l.conn.SetWriteDeadline(time.Now().Add(2 * stallTimeout))
-		_, err := l.out.Write(out)
+		c.conn.SetWriteDeadline(time.Now().Add(2 * stallTimeout))
+		_, err := c.out.Write(out)
 
-		l.mu.Lock()
-		l.spareBuf = out
-		if err != nil && l.err == nil {
-			l.err = err
-			l.stateCond.Broadcast()
+		c.mu.Lock()
+		c.spareBuf = out
+		if err != nil && c.err == nil {
+			c.err = err
+			c.stateCond.Broadcast()
 		}
 	}
 }
 
 // keepaliveLoop sends a Noop after each interval in which nothing else was sent (see keepaliveInterval).
 // Otherwise the other side would treat the connection as lost.
-func (l *frameConn) keepaliveLoop() {
+func (c *frameConn) keepaliveLoop() {
 	t := time.NewTicker(keepaliveInterval)
 	defer t.Stop()
 
 	for {
 		select {
-		case <-l.quit:
+		case <-c.quit:
 			return
 		case <-t.C:
 		}
 
-		l.mu.Lock()
-		if !l.sentRecently && len(l.sendBuf) == 0 && l.isOpen() {
-			l.sendBuf = appendFrame(l.sendBuf, Noop, nil)
-			l.stateCond.Broadcast()
+		c.mu.Lock()
+		if !c.sentRecently && len(c.sendBuf) == 0 && c.isOpen() {
+			c.sendBuf = appendFrame(c.sendBuf, Noop, nil)
+			c.stateCond.Broadcast()
 		}
-		l.sentRecently = false
-		l.mu.Unlock()
-		l.uncork()
+		c.sentRecently = false
+		c.mu.Unlock()
+		c.uncork()
 	}
 }
 
 // abort closes the connection at once.
-func (l *frameConn) abort(err error) {
-	l.mu.Lock()
-	if l.err == nil {
-		l.err = err
+func (c *frameConn) abort(err error) {
+	c.mu.Lock()
+	if c.err == nil {
+		c.err = err
 	}
-	l.stateCond.Broadcast()
-	l.mu.Unlock()
-	l.conn.Close()
+	c.stateCond.Broadcast()
+	c.mu.Unlock()
+	c.conn.Close()
 }
 
 // close sends the buffered frames, and then closes the connection.
-func (l *frameConn) close() {
-	l.mu.Lock()
-	l.closed = true
-	l.stateCond.Broadcast()
-	l.mu.Unlock()
-	close(l.quit)
-	l.wg.Wait()
-	l.stopContextWatch()
-	l.conn.Close()
+func (c *frameConn) close() {
+	c.mu.Lock()
+	c.closed = true
+	c.stateCond.Broadcast()
+	c.mu.Unlock()
+	close(c.quit)
+	c.wg.Wait()
+	c.stopContextWatch()
+	c.conn.Close()
 }
 
 // isOpen reports whether frames can still be sent. The caller holds the mutex.
-func (l *frameConn) isOpen() bool { return !l.closed && l.err == nil }
+func (c *frameConn) isOpen() bool { return !c.closed && c.err == nil }

@@ -22,8 +22,8 @@ type DepotEntry struct {
 const linePrefix = "#invitation"
 
 // SignersFileLine returns the line for the file of signers, with its line break.
-func (a DepotEntry) SignersFileLine() string {
-	return fmt.Sprintf("%s %s %s\n", linePrefix, a.SecretDigest.Hex(), a.ExpiresAt.UTC().Format(time.RFC3339))
+func (e DepotEntry) SignersFileLine() string {
+	return fmt.Sprintf("%s %s %s\n", linePrefix, e.SecretDigest.Hex(), e.ExpiresAt.UTC().Format(time.RFC3339))
 }
 
 // ParseDepotEntries returns the invitations in a depot's file of signers. A malformed line is only a comment.

@@ -59,8 +59,8 @@ type oneTimeKeysJSON struct {
 	SigningSeed   string `json:"seed"`     // the secret seed of the machine's one-time signing key
 }
 
-func (f oneTimeKeysJSON) toOneTimeKeys() OneTimeKeys {
-	return OneTimeKeys{secret.FromString(f.Audience), secret.FromString(f.DecryptionKey), secret.FromString(f.SigningSeed)}
+func (j oneTimeKeysJSON) toOneTimeKeys() OneTimeKeys {
+	return OneTimeKeys{secret.FromString(j.Audience), secret.FromString(j.DecryptionKey), secret.FromString(j.SigningSeed)}
 }
 
 // Encode returns the content of the file, which contains the secrets.

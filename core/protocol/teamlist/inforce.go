@@ -81,24 +81,24 @@ func (c *Chain) sshKeyMembershipAt(head *SignedList, files []SignedFile) *Member
 // WithUpdate returns what the party holds after an update from anybody (invariant 2). An update that ends with an earlier list
 // is no error: only its additions count. IsCurrentOrAncestor(u.HeadDigest) and CurrentList tell the two apart. Additions
 // that do not count are dropped. "staged" has the lists that steps have brought, and can be nil.
-func (h *Membership) WithUpdate(u Update, staged *StagedLists) (*Membership, error) {
-	if u.FirstListDigest != h.CurrentList.FirstListDigest() {
+func (m *Membership) WithUpdate(u Update, staged *StagedLists) (*Membership, error) {
+	if u.FirstListDigest != m.CurrentList.FirstListDigest() {
 		return nil, ErrOtherTeam
 	}
 
-	additions := slices.Concat(h.addedSSHKeyFiles(), u.Additions)
-	if h.IsCurrentOrAncestor(u.HeadDigest) {
-		return h.chain.sshKeyMembershipAt(h.CurrentList, additions), nil
+	additions := slices.Concat(m.addedSSHKeyFiles(), u.Additions)
+	if m.IsCurrentOrAncestor(u.HeadDigest) {
+		return m.chain.sshKeyMembershipAt(m.CurrentList, additions), nil
 	}
 
-	c, err := h.chain.extendedTo(h.CurrentList, u.HeadDigest, u.Lists)
-	if errors.Is(err, ErrGap) && staged.continuesFrom(h) {
+	c, err := m.chain.extendedTo(m.CurrentList, u.HeadDigest, u.Lists)
+	if errors.Is(err, ErrGap) && staged.continuesFrom(m) {
 		if further, stagedErr := staged.chain.extendedTo(staged.furthestList, u.HeadDigest, u.Lists); stagedErr == nil {
 			c, err = further, nil
 		}
 	}
 
-	if _, isAncestor := u.History.Lists[h.CurrentList.Digest]; errors.Is(err, ErrGap) && len(u.History.Lists) > 0 && !isAncestor {
+	if _, isAncestor := u.History.Lists[m.CurrentList.Digest]; errors.Is(err, ErrGap) && len(u.History.Lists) > 0 && !isAncestor {
 		return nil, ErrFork // the history proves nothing, so it only chooses the refusal
 	}
 	if err != nil {
@@ -120,28 +120,28 @@ func (c *Chain) extendedTo(from *SignedList, to Digest, files []SignedFile) (*Ch
 	return c, nil
 }
 
-// AtList returns what is in force under one of h.Lists, with only these additions.
-func (h *Membership) AtList(head *SignedList, additions []SignedFile) *Membership {
-	withoutHistory := &Chain{firstList: h.chain.firstList, lists: h.chain.lists} // the history also has the later lists
+// AtList returns what is in force under one of m.Lists, with only these additions.
+func (m *Membership) AtList(head *SignedList, additions []SignedFile) *Membership {
+	withoutHistory := &Chain{firstList: m.chain.firstList, lists: m.chain.lists} // the history also has the later lists
 	return withoutHistory.sshKeyMembershipAt(head, additions)
 }
 
 // IsCurrentOrAncestor reports whether a list is the one in force, or one before it.
-func (h *Membership) IsCurrentOrAncestor(d Digest) bool {
-	_, known := h.chain.history.Lists[d]
+func (m *Membership) IsCurrentOrAncestor(d Digest) bool {
+	_, known := m.chain.history.Lists[d]
 	return known
 }
 
 // List returns the list in force or one before it, or nil. Only a computer has the text of each list.
-func (h *Membership) List(d Digest) *SignedList { return h.chain.List(d) }
+func (m *Membership) List(d Digest) *SignedList { return m.chain.List(d) }
 
 // Lists returns the lists up to the one in force whose text the party has, each after those that it follows.
-func (h *Membership) Lists() []*SignedList { return h.chain.All() }
+func (m *Membership) Lists() []*SignedList { return m.chain.All() }
 
 // ListSignersSince returns the fingerprints of the keys that have signed the lists that "before" lacks.
-func (h *Membership) ListSignersSince(before *Membership) []string {
+func (m *Membership) ListSignersSince(before *Membership) []string {
 	signers := map[string]bool{}
-	for d, past := range h.chain.history.Lists {
+	for d, past := range m.chain.history.Lists {
 		if !before.IsCurrentOrAncestor(d) {
 			signers[past.SignerFingerprint] = true
 		}
@@ -149,8 +149,8 @@ func (h *Membership) ListSignersSince(before *Membership) []string {
 	return slices.Sorted(maps.Keys(signers))
 }
 
-func (h *Membership) addedSSHKeyFiles() (files []SignedFile) {
-	for _, a := range h.AcceptedAdditions {
+func (m *Membership) addedSSHKeyFiles() (files []SignedFile) {
+	for _, a := range m.AcceptedAdditions {
 		if a.Kind == KindKey && a.SignedFile != nil {
 			files = append(files, a.SignedFile)
 		}
@@ -159,24 +159,24 @@ func (h *Membership) addedSSHKeyFiles() (files []SignedFile) {
 }
 
 // UpdateSince returns what a party lacks that holds the list "known". For "" and for an unknown list, that is everything.
-func (h *Membership) UpdateSince(known Digest) Update {
-	if !h.IsCurrentOrAncestor(known) && len(h.chain.lists) < len(h.chain.history.Lists) {
-		return h.SnapshotUpdate(MaxUpdate)
+func (m *Membership) UpdateSince(known Digest) Update {
+	if !m.IsCurrentOrAncestor(known) && len(m.chain.lists) < len(m.chain.history.Lists) {
+		return m.SnapshotUpdate(MaxUpdate)
 	}
-	lists := h.chain.filesWithParents(h.chain.ListsSince(known, h.CurrentList.Digest), known)
-	return Update{FirstListDigest: h.CurrentList.FirstListDigest(), HeadDigest: h.CurrentList.Digest, Lists: lists, Additions: h.addedSSHKeyFiles()}
+	lists := m.chain.filesWithParents(m.chain.ListsSince(known, m.CurrentList.Digest), known)
+	return Update{FirstListDigest: m.CurrentList.FirstListDigest(), HeadDigest: m.CurrentList.Digest, Lists: lists, Additions: m.addedSSHKeyFiles()}
 }
 
 // SnapshotUpdate returns the update from which a party starts at the list in force (invariant 5). It has the history, the first
 // list, the list in force, and as many of the lists before that one as fit into "budget" bytes.
-func (h *Membership) SnapshotUpdate(budget int) Update {
-	lists := h.Lists()
+func (m *Membership) SnapshotUpdate(budget int) Update {
+	lists := m.Lists()
 	start := len(lists) - 1
 	for ; start > 0 && lists[start-1].File.sizeInUpdate() <= budget; start-- {
 		budget -= lists[start-1].File.sizeInUpdate()
 	}
-	u := Update{FirstListDigest: h.CurrentList.FirstListDigest(), HeadDigest: h.CurrentList.Digest, History: h.chain.history, Additions: h.addedSSHKeyFiles()}
-	u.Lists = []SignedFile{h.chain.firstList.File}
+	u := Update{FirstListDigest: m.CurrentList.FirstListDigest(), HeadDigest: m.CurrentList.Digest, History: m.chain.history, Additions: m.addedSSHKeyFiles()}
+	u.Lists = []SignedFile{m.chain.firstList.File}
 	for _, s := range lists[max(start, 1):] {
 		u.Lists = append(u.Lists, s.File)
 	}
@@ -187,39 +187,39 @@ func (h *Membership) SnapshotUpdate(budget int) Update {
 const recentListBytes = 256 << 10
 
 // ChainFitsSignerFile reports whether all lists fit into a text that every program reads.
-func (h *Membership) ChainFitsSignerFile() bool {
+func (m *Membership) ChainFitsSignerFile() bool {
 	const flagLines = 64 // bytes
-	return h.UpdateSince("").FormattedSizeBound()+len(h.teamListWithoutChain().Format())+flagLines <= signerfile.MaxSize
+	return m.UpdateSince("").FormattedSizeBound()+len(m.teamListWithoutChain().Format())+flagLines <= signerfile.MaxSize
 }
 
 // InitialUpdate returns the update for a party that may hold no list: all lists if they fit into one text, or else the pin.
-func (h *Membership) InitialUpdate() Update {
-	if h.ChainFitsSignerFile() {
-		return h.UpdateSince("")
+func (m *Membership) InitialUpdate() Update {
+	if m.ChainFitsSignerFile() {
+		return m.UpdateSince("")
 	}
-	return h.SnapshotUpdate(recentListBytes)
+	return m.SnapshotUpdate(recentListBytes)
 }
 
 // Signers returns the keys that count, with their rights.
-func (h *Membership) Signers() []wire.Signer {
-	signers := make([]wire.Signer, len(h.Keys))
-	for i, key := range h.Keys {
+func (m *Membership) Signers() []wire.Signer {
+	signers := make([]wire.Signer, len(m.Keys))
+	for i, key := range m.Keys {
 		signers[i] = key.Signer
 	}
 	return signers
 }
 
 // TeamListWithUpdate returns the list for programs that know no chain, with an update for those that do.
-func (h *Membership) TeamListWithUpdate(u Update) signerfile.TeamList {
-	list := h.teamListWithoutChain()
+func (m *Membership) TeamListWithUpdate(u Update) signerfile.TeamList {
+	list := m.teamListWithoutChain()
 	list.ChainUpdateText = u.Format()
 	return list
 }
 
-func (h *Membership) teamListWithoutChain() signerfile.TeamList {
-	list := signerfile.TeamList{TeamID: h.CurrentList.TeamID, Version: h.CurrentList.VersionNumber,
-		ReaddedFingerprints: h.CurrentList.ReturnedFingerprints, Signers: h.Signers()}
-	for _, f := range h.CurrentList.FormerKeys {
+func (m *Membership) teamListWithoutChain() signerfile.TeamList {
+	list := signerfile.TeamList{TeamID: m.CurrentList.TeamID, Version: m.CurrentList.VersionNumber,
+		ReaddedFingerprints: m.CurrentList.ReturnedFingerprints, Signers: m.Signers()}
+	for _, f := range m.CurrentList.FormerKeys {
 		list.RemovedFingerprints = append(list.RemovedFingerprints, f.Fingerprint)
 	}
 	return list

@@ -19,12 +19,12 @@ type Size struct {
 }
 
 // SizeWithNextList returns the size of the team after one more list with this roster.
-func (h *Membership) SizeWithNextList(next Roster) Size {
+func (m *Membership) SizeWithNextList(next Roster) Size {
 	whole, _ := marshalText(List{Roster: next}) // a roster has only texts and times
 	next.FormerKeys = nil
 	members, _ := marshalText(List{Roster: next})
-	size := Size{AllListsBytes: len(whole), ListCount: len(h.chain.lists) + 1, RosterBytes: len(members)}
-	for _, s := range h.chain.lists {
+	size := Size{AllListsBytes: len(whole), ListCount: len(m.chain.lists) + 1, RosterBytes: len(members)}
+	for _, s := range m.chain.lists {
 		size.AllListsBytes += len(s.File)
 	}
 	return size

@@ -9,17 +9,17 @@ import (
 const directStepBytes = 2 << 20
 
 // StepUpdates returns the steps that bring a party from the list "known" to the one in force. Each has at most "budget" bytes of
-// lists, or a single list. The party applies them when it then gets UpdateSince(h.CurrentList.Digest).
-func (h *Membership) StepUpdates(known Digest, budget int) (steps []Update) {
-	lacking := h.chain.ListsSince(known, h.CurrentList.Digest)
+// lists, or a single list. The party applies them when it then gets UpdateSince(m.CurrentList.Digest).
+func (m *Membership) StepUpdates(known Digest, budget int) (steps []Update) {
+	lacking := m.chain.ListsSince(known, m.CurrentList.Digest)
 	for reached := known; len(lacking) > 0; {
 		count := 1
-		for count < len(lacking) && totalSizeInUpdate(h.chain.filesWithParents(lacking[:count+1], reached)) <= budget {
+		for count < len(lacking) && totalSizeInUpdate(m.chain.filesWithParents(lacking[:count+1], reached)) <= budget {
 			count++
 		}
 
-		step := Update{FirstListDigest: h.CurrentList.FirstListDigest(), HeadDigest: h.CurrentList.Digest,
-			Lists: h.chain.filesWithParents(lacking[:count], reached)}
+		step := Update{FirstListDigest: m.CurrentList.FirstListDigest(), HeadDigest: m.CurrentList.Digest,
+			Lists: m.chain.filesWithParents(lacking[:count], reached)}
 		for _, s := range lacking[:count] {
 			if slices.Contains(s.PreviousDigests, reached) {
 				reached = s.Digest
@@ -35,14 +35,14 @@ func (h *Membership) StepUpdates(known Digest, budget int) (steps []Update) {
 }
 
 // UpdatesToSend returns the updates that a full signer sends, one after the other, to a party that holds the list "known".
-func (h *Membership) UpdatesToSend(known Digest) []Update {
-	if !h.IsCurrentOrAncestor(known) {
-		return []Update{h.InitialUpdate()}
+func (m *Membership) UpdatesToSend(known Digest) []Update {
+	if !m.IsCurrentOrAncestor(known) {
+		return []Update{m.InitialUpdate()}
 	}
-	if u := h.UpdateSince(known); u.FormattedSizeBound() <= directStepBytes {
+	if u := m.UpdateSince(known); u.FormattedSizeBound() <= directStepBytes {
 		return []Update{u}
 	}
-	return append(h.StepUpdates(known, directStepBytes), h.UpdateSince(h.CurrentList.Digest))
+	return append(m.StepUpdates(known, directStepBytes), m.UpdateSince(m.CurrentList.Digest))
 }
 
 // StagedLists is the verified lists that steps have brought. They grant nothing (invariant 6).
@@ -64,14 +64,14 @@ func (s *StagedLists) continuesFrom(h *Membership) bool {
 
 // StageStep returns the staged lists after a step from anybody. "staged" can be nil, and so is the result if the step has
 // brought nothing. A step toward another goal starts again from the list in force, if it can.
-func (h *Membership) StageStep(step Update, staged *StagedLists) (*StagedLists, error) {
-	if step.FirstListDigest != h.CurrentList.FirstListDigest() {
+func (m *Membership) StageStep(step Update, staged *StagedLists) (*StagedLists, error) {
+	if step.FirstListDigest != m.CurrentList.FirstListDigest() {
 		return nil, ErrOtherTeam
 	}
 
-	start := &StagedLists{furthestList: h.CurrentList, chain: h.chain}
+	start := &StagedLists{furthestList: m.CurrentList, chain: m.chain}
 	switch {
-	case !staged.continuesFrom(h):
+	case !staged.continuesFrom(m):
 		return start.afterStep(step)
 	case staged.goalHead != step.HeadDigest:
 		if next, err := start.afterStep(step); err == nil {

@@ -34,21 +34,21 @@ type CheckInHeader struct {
 }
 
 // String returns the header's value.
-func (m CheckInHeader) String() string {
+func (h CheckInHeader) String() string {
 	var b strings.Builder
 	b.Grow(96)
 	b.WriteString("instance=")
-	b.WriteString(m.AgentRunID)
+	b.WriteString(h.AgentRunID)
 	b.WriteString("; seq=")
-	b.WriteString(strconv.FormatUint(m.Seq, 10))
-	if m.LastMark != "" {
+	b.WriteString(strconv.FormatUint(h.Seq, 10))
+	if h.LastMark != "" {
 		b.WriteString("; mark=")
-		b.WriteString(m.LastMark)
+		b.WriteString(h.LastMark)
 	}
 
 	b.WriteString("; clock=")
-	b.WriteString(m.MachineTime.UTC().Format(time.RFC3339Nano))
-	if m.SupportsShortForm {
+	b.WriteString(h.MachineTime.UTC().Format(time.RFC3339Nano))
+	if h.SupportsShortForm {
 		b.WriteString("; short=1")
 	}
 

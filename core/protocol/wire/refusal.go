@@ -18,7 +18,7 @@ type Refusal struct {
 	Code, Msg, Hint string
 }
 
-func (e *Refusal) Error() string { return e.Msg }
+func (r *Refusal) Error() string { return r.Msg }
 
 // NewRefusal returns a refusal without a hint.
 func NewRefusal(code, format string, args ...any) *Refusal {
@@ -26,9 +26,9 @@ func NewRefusal(code, format string, args ...any) *Refusal {
 }
 
 // WithHint sets the hint, which tells the person how to fix the problem.
-func (e *Refusal) WithHint(hint string) *Refusal {
-	e.Hint = hint
-	return e
+func (r *Refusal) WithHint(hint string) *Refusal {
+	r.Hint = hint
+	return r
 }
 
 // IsDiskFull reports whether an error means that the disk or the quota is full.

@@ -160,35 +160,35 @@ var (
 	errPerMachineFileSize = fmt.Errorf("a per-machine file is empty or larger than %d KiB", MaxPerMachineFileBytes>>10)
 )
 
-// SealedSize returns the size of the sealed entry in bytes. e may be nil.
-func (e *PerMachineFile) SealedSize() int {
-	if e == nil {
+// SealedSize returns the size of the sealed entry in bytes. f may be nil.
+func (f *PerMachineFile) SealedSize() int {
+	if f == nil {
 		return 0
 	}
-	return len(e.SealedArchive)
+	return len(f.SealedArchive)
 }
 
-// StableContent returns the part that is the same for each sealing of the same entry. e may be nil.
-func (e *PerMachineFile) StableContent() *PerMachineFile {
-	if e == nil {
+// StableContent returns the part that is the same for each sealing of the same entry. f may be nil.
+func (f *PerMachineFile) StableContent() *PerMachineFile {
+	if f == nil {
 		return nil
 	}
-	return &PerMachineFile{Name: e.Name, Digest: e.Digest}
+	return &PerMachineFile{Name: f.Name, Digest: f.Digest}
 }
 
-// check returns an error unless e is nil or valid.
-func (e *PerMachineFile) check() error {
+// check returns an error unless f is nil or valid.
+func (f *PerMachineFile) check() error {
 	const maxName, maxDigest = 255, 128
 	switch {
-	case e == nil:
+	case f == nil:
 		return nil
-	case e.Name == "" || e.Name == "." || e.Name == "..":
+	case f.Name == "" || f.Name == "." || f.Name == "..":
 		return errPerMachineFileName
-	case len(e.Name) > maxName || strings.ContainsAny(string(e.Name), "/\x00"):
+	case len(f.Name) > maxName || strings.ContainsAny(string(f.Name), "/\x00"):
 		return errPerMachineFileName
-	case len(e.SealedArchive) == 0 || len(e.SealedArchive) > MaxPerMachineFileBytes:
+	case len(f.SealedArchive) == 0 || len(f.SealedArchive) > MaxPerMachineFileBytes:
 		return errPerMachineFileSize
-	case e.Digest == "" || len(e.Digest) > maxDigest:
+	case f.Digest == "" || len(f.Digest) > maxDigest:
 		return errOrder
 	}
 

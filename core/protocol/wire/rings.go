@@ -24,17 +24,17 @@ const (
 
 // WithEntryNumber returns the entry with a number, which orders the entries of one machine and release. The number is a part of
 // Digest, so that older agents accept the order.
-func (e PerMachineFile) WithEntryNumber(number int64) *PerMachineFile {
-	e.Digest = strconv.FormatInt(number, 10) + "." + e.Digest
-	return &e
+func (f PerMachineFile) WithEntryNumber(number int64) *PerMachineFile {
+	f.Digest = strconv.FormatInt(number, 10) + "." + f.Digest
+	return &f
 }
 
-// EntryNumber returns the value of WithEntryNumber, or 0. e may be nil.
-func (e *PerMachineFile) EntryNumber() int64 {
-	if e == nil {
+// EntryNumber returns the value of WithEntryNumber, or 0. f may be nil.
+func (f *PerMachineFile) EntryNumber() int64 {
+	if f == nil {
 		return 0
 	}
-	text, _, found := strings.Cut(e.Digest, ".")
+	text, _, found := strings.Cut(f.Digest, ".")
 	number, err := strconv.ParseInt(text, 10, 64)
 	if !found || err != nil {
 		return 0

@@ -114,11 +114,11 @@ func (s *StatusLine) setDetachHint(hint string) {
 // enterPrompt diverts the terminal's input from the session while fleet itself waits for Enter.
 type enterPrompt struct{ pressed atomic.Pointer[chan struct{}] }
 
-func (q *enterPrompt) isOpen() bool { return q.pressed.Load() != nil }
+func (p *enterPrompt) isOpen() bool { return p.pressed.Load() != nil }
 
 // answerIfOpen closes the question, and reports whether it was open.
-func (q *enterPrompt) answerIfOpen() bool {
-	pressed := q.pressed.Swap(nil)
+func (p *enterPrompt) answerIfOpen() bool {
+	pressed := p.pressed.Swap(nil)
 	if pressed != nil {
 		close(*pressed)
 	}
@@ -126,10 +126,10 @@ func (q *enterPrompt) answerIfOpen() bool {
 }
 
 // awaitEnter reports whether the person presses Enter before the context ends.
-func (q *enterPrompt) awaitEnter(ctx context.Context, prompt func()) bool {
+func (p *enterPrompt) awaitEnter(ctx context.Context, prompt func()) bool {
 	pressed := make(chan struct{})
-	q.pressed.Store(&pressed)
-	defer q.pressed.Store(nil)
+	p.pressed.Store(&pressed)
+	defer p.pressed.Store(nil)
 	prompt()
 	select {
 	case <-pressed:

@@ -65,7 +65,7 @@ func ParseMachineArgs(args []string) (MachineArgs, error) {
 	return w, nil
 }
 
-func (w *MachineArgs) expandAndAdd(set string) error {
+func (a *MachineArgs) expandAndAdd(set string) error {
 	names, err := nameset.Expand(set)
 	if err != nil {
 		return fault.Usagef("cannot expand %q: %s", printable.EscapeAndTruncate(printable.Line(set), 80), err)
@@ -76,13 +76,13 @@ func (w *MachineArgs) expandAndAdd(set string) error {
 			return fault.Usagef("%q is not a machine ID, a name or a pattern: %s", printable.Line(name), wire.ErrName)
 		}
 		if nameset.HasWildcard(name) {
-			w.Patterns = append(w.Patterns, name)
+			a.Patterns = append(a.Patterns, name)
 		} else {
-			w.ExactNames = append(w.ExactNames, name)
+			a.ExactNames = append(a.ExactNames, name)
 		}
 	}
 
-	if len(w.ExactNames)+len(w.Patterns) > nameset.MaxNames {
+	if len(a.ExactNames)+len(a.Patterns) > nameset.MaxNames {
 		return fault.Usagef("more than %d machines are named", nameset.MaxNames)
 	}
 
@@ -91,8 +91,8 @@ func (w *MachineArgs) expandAndAdd(set string) error {
 
 // AddFromStdin adds the words on standard input, if an argument asks for them. It skips comments, and the heading that
 // fleet ls -o name and -o id print.
-func (w *MachineArgs) AddFromStdin(c *command.Call) error {
-	if !w.FromStdin {
+func (a *MachineArgs) AddFromStdin(c *command.Call) error {
+	if !a.FromStdin {
 		return nil
 	}
 
@@ -112,7 +112,7 @@ func (w *MachineArgs) AddFromStdin(c *command.Call) error {
 	for _, line := range lines {
 		line, _, _ = strings.Cut(line, "#")
 		for word := range strings.FieldsSeq(line) {
-			if err := w.expandAndAdd(word); err != nil {
+			if err := a.expandAndAdd(word); err != nil {
 				return err
 			}
 		}
@@ -122,8 +122,8 @@ func (w *MachineArgs) AddFromStdin(c *command.Call) error {
 }
 
 // OnlyPatterns reports whether the words can narrow a selector.
-func (w MachineArgs) OnlyPatterns() bool {
-	return len(w.NamesOrPrefixes)+len(w.ExactNames) == 0 && !w.FromStdin
+func (a MachineArgs) OnlyPatterns() bool {
+	return len(a.NamesOrPrefixes)+len(a.ExactNames) == 0 && !a.FromStdin
 }
 
 // checkStdinUnused returns an error if a flag reads standard input too.

@@ -62,6 +62,6 @@ func StoredLinks(c *factory.Call) []localstate.Link {
 	return links
 }
 
-func (w reuseOnlyConnector) Do(ctx context.Context, h mux.Hello, _ mux.RouteFunc) (net.Conn, *mux.Answer, error) {
-	return w.Connector.Do(ctx, h, nil)
+func (c reuseOnlyConnector) Do(ctx context.Context, h mux.Hello, _ mux.RouteFunc) (net.Conn, *mux.Answer, error) {
+	return c.Connector.Do(ctx, h, nil)
 }

@@ -26,15 +26,15 @@ type speculativeLink struct {
 	resolveErr error
 }
 
-func (e *speculativeLink) matches(l *localstate.Link) bool {
-	return l != nil && l.MachineID == e.link.MachineID && l.InstallationKey() == e.link.InstallationKey() &&
-		slices.Equal(l.DestinationArgs(), e.link.DestinationArgs())
+func (s *speculativeLink) matches(l *localstate.Link) bool {
+	return l != nil && l.MachineID == s.link.MachineID && l.InstallationKey() == s.link.InstallationKey() &&
+		slices.Equal(l.DestinationArgs(), s.link.DestinationArgs())
 }
 
 var errNeedsNameSync = errors.New("the mux does not wait for the depot")
 
 // syncNamesWhileDialing implements Reach.SyncNamesWhileDialing.
-func (s *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, word string) error {
+func (h *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, word string) error {
 	p, err := c.Factory.Plane()
 	if err != nil || !c.Factory.NeedsMachineNameSync(p) { // Find reports the errors that this function ignores
 		return nil
@@ -44,7 +44,7 @@ func (s *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, 
 	if before.ID == "" || before.ID == word {
 		return nil
 	}
-	if s.muxClient != nil {
+	if h.muxClient != nil {
 		return errNeedsNameSync
 	}
 
@@ -55,7 +55,7 @@ func (s *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, 
 
 	early := &speculativeLink{link: *before.Link}
 	c.Factory.SyncMachineNames(p, factory.StoredName{Name: word, Machine: before}, func() <-chan struct{} {
-		if early.target, early.resolveErr = s.newLinkedTarget(ctx, c, before); early.resolveErr != nil {
+		if early.target, early.resolveErr = h.newLinkedTarget(ctx, c, before); early.resolveErr != nil {
 			failed := make(chan struct{})
 			close(failed)
 			return failed
@@ -63,12 +63,12 @@ func (s *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, 
 		return early.target.startSpeculativeDial(ctx)
 	})
 
-	s.speculativeLink.Store(early)
-	c.AtEnd(s.closeSpeculativeLink)
+	h.speculativeLink.Store(early)
+	c.AtEnd(h.closeSpeculativeLink)
 
 	now, after, _ := c.Factory.FindStoredMachine(word)
 	if !early.matches(after.Link) {
-		s.closeSpeculativeLink()
+		h.closeSpeculativeLink()
 	} else if early.resolveErr == nil && now.Team().MachinesRevision != p.Team().MachinesRevision {
 		early.target.speculativeStream.Load().pinsMayHaveChanged = true
 	}
@@ -77,15 +77,15 @@ func (s *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, 
 }
 
 // takeSpeculativeLink returns the early link if it leads to l, or nil.
-func (s *muxHandle) takeSpeculativeLink(l *localstate.Link) *speculativeLink {
-	if early := s.speculativeLink.Load(); early != nil && early.matches(l) {
-		return s.speculativeLink.Swap(nil)
+func (h *muxHandle) takeSpeculativeLink(l *localstate.Link) *speculativeLink {
+	if early := h.speculativeLink.Load(); early != nil && early.matches(l) {
+		return h.speculativeLink.Swap(nil)
 	}
 	return nil
 }
 
-func (s *muxHandle) closeSpeculativeLink() {
-	if early := s.speculativeLink.Swap(nil); early != nil && early.resolveErr == nil {
+func (h *muxHandle) closeSpeculativeLink() {
+	if early := h.speculativeLink.Swap(nil); early != nil && early.resolveErr == nil {
 		early.target.Close()
 	}
 }
@@ -118,15 +118,15 @@ func (t *linkedTarget) startSpeculativeDial(ctx context.Context) <-chan struct{}
 	return e.done
 }
 
-// discard cancels the request, and closes its stream. e can be nil.
-func (e *speculativeStream) discard() {
-	if e == nil {
+// discard cancels the request, and closes its stream. s can be nil.
+func (s *speculativeStream) discard() {
+	if s == nil {
 		return
 	}
-	e.cancel()
-	<-e.done
-	if e.conn != nil {
-		e.conn.Close()
+	s.cancel()
+	<-s.done
+	if s.conn != nil {
+		s.conn.Close()
 	}
 }
 

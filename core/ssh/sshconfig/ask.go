@@ -142,18 +142,18 @@ func (r Resolver) cacheOrExplainWhyNot(before, after *cacheInputs, t *debugTrace
 
 // whyNotCacheable returns why this answer must not be cached, or "" if it can be. An answer is not cached if it may
 // contain secrets, or if it depends on something that fleet cannot observe, such as the network.
-func (a *queryResult) whyNotCacheable() string {
-	cnames, host := a.dump.firstValue("canonicalizepermittedcnames"), a.dump.firstValue("hostname")
+func (r *queryResult) whyNotCacheable() string {
+	cnames, host := r.dump.firstValue("canonicalizepermittedcnames"), r.dump.firstValue("hostname")
 	switch {
-	case a.dump.firstValue("canonicalizehostname") != "false", cnames != "" && !isNone(cnames):
+	case r.dump.firstValue("canonicalizehostname") != "false", cnames != "" && !isNone(cnames):
 		return "CanonicalizeHostname depends on the network"
 	case strings.Contains(host, ":") && strings.Contains(host, "%"):
 		return "the address names a network interface"
-	case a.dump.has("setenv"):
+	case r.dump.has("setenv"):
 		return "the configuration has SetEnv, whose values may be secret"
 	}
 
-	for _, w := range a.warnings {
+	for _, w := range r.warnings {
 		// A warning about a configuration line or a key file depends only on the known inputs, so it can be
 		// cached with the answer. Other warnings may have causes that fleet cannot observe.
 		if !strings.Contains(w, " line ") && !strings.Contains(w, "Identity file") {
@@ -248,14 +248,14 @@ type sshInvocation struct {
 // runner starts ssh and waits for it.
 type runner func(cmd *exec.Cmd, stderr *limitedBuffer) error
 
-func (q sshInvocation) run(ctx context.Context, limit time.Duration, run runner) (out, errOut string, err error) {
+func (i sshInvocation) run(ctx context.Context, limit time.Duration, run runner) (out, errOut string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, q.program, q.args...)
+	cmd := exec.CommandContext(ctx, i.program, i.args...)
 	cmd.Args[0] = "ssh"
-	if q.userEnv != nil {
-		cmd.Env, cmd.Dir = q.userEnv.Environ, q.userEnv.Dir
+	if i.userEnv != nil {
+		cmd.Env, cmd.Dir = i.userEnv.Environ, i.userEnv.Dir
 	}
 	cmd.Cancel = func() error { return stopSSH(ctx, cmd) }
 	cmd.WaitDelay = time.Second
@@ -269,15 +269,15 @@ func (q sshInvocation) run(ctx context.Context, limit time.Duration, run runner)
 
 	switch {
 	case stdout.bytesLeft == 0:
-		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", q.host, maxOutputBytes)
+		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", i.host, maxOutputBytes)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return "", "", timeoutError(q.host, limit, stderr.String())
+		return "", "", timeoutError(i.host, limit, stderr.String())
 	case ctx.Err() != nil:
 		return "", "", ctx.Err()
 	case err != nil && strings.HasPrefix(stderr.String(), "No user exists for uid"):
 		return "", "", errNoPasswdEntry
 	case err != nil:
-		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", q.host, errorFromStderr(stderr.String(), err.Error()))
+		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", i.host, errorFromStderr(stderr.String(), err.Error()))
 		f.Err = err
 		return "", "", f
 	}

@@ -195,25 +195,25 @@ func (d dump) durationValue(keyword string) time.Duration {
 // expandOption expands an option value that ssh -G printed. If "expands" is true (OpenSSH 8.4 and later), ssh has
 // already expanded IdentityAgent and UserKnownHostsFile. A second expansion would remove their percent signs,
 // so it is skipped.
-func (p *expander) expandOption(keyword, s string, expands bool) (string, error) {
+func (e *expander) expandOption(keyword, s string, expands bool) (string, error) {
 	if isNone(s) {
 		return s, nil
 	}
 
 	switch keyword {
 	case "identityfile", "certificatefile":
-		return p.expandPath(s)
+		return e.expandPath(s)
 	case "identityagent":
-		return p.agentSocket(s, expands)
+		return e.agentSocket(s, expands)
 	case "userknownhostsfile":
 		if expands {
 			return s, nil
 		}
-		return p.expandPath(s)
+		return e.expandPath(s)
 	case "globalknownhostsfile":
-		return p.expandTilde(s)
+		return e.expandTilde(s)
 	case "proxycommand":
-		return p.expandProxyCommand(s)
+		return e.expandProxyCommand(s)
 	}
 
 	return s, nil

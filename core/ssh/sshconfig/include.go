@@ -20,13 +20,13 @@ var quoteStripper = strings.NewReplacer(`"`, "", `'`, "", `\`, "")
 // hashLineDependencies scans one configuration line for references to files and variables, and adds them to the cache key. It
 // strips quotes and backslashes before looking for keywords and variables. This may disable caching for a
 // harmless line, but it never misses an Include, a program or a variable.
-func (v *cacheInputs) hashLineDependencies(line string, in lineSource, f *configFile) error {
+func (c *cacheInputs) hashLineDependencies(line string, in lineSource, f *configFile) error {
 	bare := strings.TrimLeft(quoteStripper.Replace(line), whitespace+"=")
 	if bare == "" || bare[0] == '#' {
 		return nil
 	}
 
-	v.hashReferencedEnvVars(bare)
+	c.hashReferencedEnvVars(bare)
 	lower := strings.ToLower(bare)
 	switch {
 	case strings.HasPrefix(lower, "identityfile"), strings.HasPrefix(lower, "certificatefile"):
@@ -47,19 +47,19 @@ func (v *cacheInputs) hashLineDependencies(line string, in lineSource, f *config
 			return notCacheableError("the configuration has an Include that fleet cannot read reliably")
 		}
 		for _, name := range words {
-			if err := v.hashIncludedFiles(name, in); err != nil {
+			if err := c.hashIncludedFiles(name, in); err != nil {
 				return err
 			}
 		}
 	case strings.HasPrefix(lower, "loglevel"):
-		v.setsLogLevel = true
+		c.setsLogLevel = true
 	}
 
 	return nil
 }
 
 // hashReferencedEnvVars finds each ${NAME} or $NAME in text and adds the variable's value to the cache key.
-func (v *cacheInputs) hashReferencedEnvVars(text string) {
+func (c *cacheInputs) hashReferencedEnvVars(text string) {
 	for {
 		_, rest, found := strings.Cut(text, "$")
 		if !found {
@@ -70,8 +70,8 @@ func (v *cacheInputs) hashReferencedEnvVars(text string) {
 		if !braces || rest[0] != '{' {
 			name = rest[:len(rest)-len(strings.TrimLeftFunc(rest, isEnvNameRune))]
 		}
-		value, set := lookupVariable(v.environ, name)
-		v.addToDigest("variable", name, value, strconv.FormatBool(set))
+		value, set := lookupVariable(c.environ, name)
+		c.addToDigest("variable", name, value, strconv.FormatBool(set))
 	}
 }
 
@@ -152,7 +152,7 @@ func countExecCriteria(criteria []string) (programs int, err error) {
 }
 
 // hashIncludedFiles finds the files that match one Include argument and adds them to the cache key.
-func (v *cacheInputs) hashIncludedFiles(name string, in lineSource) error {
+func (c *cacheInputs) hashIncludedFiles(name string, in lineSource) error {
 	if name == "" || strings.Contains(name, `\`) {
 		return notCacheableError("the configuration has an Include that fleet cannot read reliably")
 	}
@@ -167,24 +167,24 @@ func (v *cacheInputs) hashIncludedFiles(name string, in lineSource) error {
 			return notCacheableError("the configuration has an Include path with both tokens and wildcards")
 		}
 		in.sshMaySkip = true
-		if expanded, err := v.expander.expand(name, tokensCommon, true); err == nil {
+		if expanded, err := c.expander.expand(name, tokensCommon, true); err == nil {
 			names = append(names, expanded)
 		}
 	}
 
 	for _, name := range names {
-		pattern, err := v.includePath(name, in.isUserConfig)
+		pattern, err := c.includePath(name, in.isUserConfig)
 		if err != nil {
 			return err
 		}
 
-		files, err := v.globAndHashDirs(pattern)
+		files, err := c.globAndHashDirs(pattern)
 		if err != nil {
 			return err
 		}
 
 		for _, path := range files {
-			if err := v.hashFileAndIncludes(path, in); err != nil {
+			if err := c.hashFileAndIncludes(path, in); err != nil {
 				return err
 			}
 		}
@@ -194,13 +194,13 @@ func (v *cacheInputs) hashIncludedFiles(name string, in lineSource) error {
 }
 
 // includePath returns the absolute name of an included file.
-func (v *cacheInputs) includePath(name string, user bool) (string, error) {
-	home, _ := lookupVariable(v.environ, "HOME")
+func (c *cacheInputs) includePath(name string, user bool) (string, error) {
+	home, _ := lookupVariable(c.environ, "HOME")
 	switch {
 	case filepath.IsAbs(name):
 		return name, nil
 	case !user && !strings.HasPrefix(name, "~"):
-		return v.systemConfigDir + "/" + name, nil
+		return c.systemConfigDir + "/" + name, nil
 	case !user || !filepath.IsAbs(home):
 		return "", notCacheableError("the configuration includes a file from a home directory whose path fleet does not know")
 	case name == "~" || strings.HasPrefix(name, "~/"):
@@ -214,7 +214,7 @@ func (v *cacheInputs) includePath(name string, user bool) (string, error) {
 
 // globAndHashDirs returns the files that match a pattern. Because ssh may match names differently, it also adds the
 // full listing of each searched directory to the digest, so that any new file invalidates the cache.
-func (v *cacheInputs) globAndHashDirs(pattern string) ([]string, error) {
+func (c *cacheInputs) globAndHashDirs(pattern string) ([]string, error) {
 	found := []string{""}
 	for _, part := range strings.SplitAfter(pattern, "/") {
 		name, slash := strings.CutSuffix(part, "/")
@@ -227,7 +227,7 @@ func (v *cacheInputs) globAndHashDirs(pattern string) ([]string, error) {
 
 		var next []string
 		for _, dir := range found {
-			names, err := v.listAndHashDir(dir)
+			names, err := c.listAndHashDir(dir)
 			if err != nil {
 				return nil, err
 			}
@@ -259,19 +259,19 @@ func (v *cacheInputs) globAndHashDirs(pattern string) ([]string, error) {
 }
 
 // listAndHashDir returns all names in a directory, and adds them to the digest.
-func (v *cacheInputs) listAndHashDir(dir string) ([]string, error) {
-	if err := v.recordFileStamp(dir); err != nil {
+func (c *cacheInputs) listAndHashDir(dir string) ([]string, error) {
+	if err := c.recordFileStamp(dir); err != nil {
 		return nil, err
 	}
 
-	if v.stamps[dir].missing {
-		v.addToDigest("missing", dir)
+	if c.stamps[dir].missing {
+		c.addToDigest("missing", dir)
 		return nil, nil
 	}
 
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, syscall.ENOTDIR) || errors.Is(err, fs.ErrNotExist) {
-		v.addToDigest("missing", dir)
+		c.addToDigest("missing", dir)
 		return nil, nil
 	}
 	if err != nil {
@@ -286,14 +286,14 @@ func (v *cacheInputs) listAndHashDir(dir string) ([]string, error) {
 		names[i] = e.Name()
 	}
 
-	v.addToDigest("directory", dir, strconv.Itoa(len(names)))
-	v.addToDigest(names...)
+	c.addToDigest("directory", dir, strconv.Itoa(len(names)))
+	c.addToDigest(names...)
 	return names, nil
 }
 
 // describeTraceMismatch compares the files that ssh reports having read with the files that fleet found. It describes
 // the first difference, or returns "" if there is none.
-func (v *cacheInputs) describeTraceMismatch(t *debugTrace) string {
+func (c *cacheInputs) describeTraceMismatch(t *debugTrace) string {
 	if t.ranMatchExec {
 		return "Match exec runs a program"
 	}
@@ -310,7 +310,7 @@ func (v *cacheInputs) describeTraceMismatch(t *debugTrace) string {
 		}
 
 		s, _ := stampOf(st)
-		f := v.files[s.id]
+		f := c.files[s.id]
 		if f == nil {
 			return "ssh also reads " + name
 		}
@@ -323,14 +323,14 @@ func (v *cacheInputs) describeTraceMismatch(t *debugTrace) string {
 		return "ssh does not report whether it ran a Match exec program"
 	}
 
-	for _, f := range v.files {
+	for _, f := range c.files {
 		if !f.readBySSH && !f.sshMaySkip {
 			return "ssh did not read all configuration files"
 		}
 	}
 
 	for _, pattern := range t.unmatchedIncludes {
-		if !v.tracksIncludePattern(pattern) {
+		if !c.tracksIncludePattern(pattern) {
 			return "ssh looks for a configuration file that fleet does not track: " + pattern
 		}
 	}
@@ -339,22 +339,22 @@ func (v *cacheInputs) describeTraceMismatch(t *debugTrace) string {
 }
 
 // tracksIncludePattern reports whether the digest would change if somebody created a file that matches the Include pattern.
-func (v *cacheInputs) tracksIncludePattern(pattern string) bool {
-	pattern, err := v.includePath(pattern, true)
+func (c *cacheInputs) tracksIncludePattern(pattern string) bool {
+	pattern, err := c.includePath(pattern, true)
 	if err != nil {
 		return false
 	}
 	if !strings.ContainsAny(pattern, wildcards) {
-		return v.stamps[pattern].missing
+		return c.stamps[pattern].missing
 	}
 
-	again := newCacheInputs(v.environ)
+	again := newCacheInputs(c.environ)
 	if _, err := again.globAndHashDirs(pattern); err != nil {
 		return false
 	}
 
 	for name := range again.stamps {
-		if _, known := v.stamps[name]; !known {
+		if _, known := c.stamps[name]; !known {
 			return false
 		}
 	}
@@ -364,11 +364,11 @@ func (v *cacheInputs) tracksIncludePattern(pattern string) bool {
 
 // unchangedSince reports whether the metadata of every file is the same as in "before", an earlier result of
 // hashCacheInputs.
-func (v *cacheInputs) unchangedSince(before *cacheInputs) bool {
-	if len(v.stamps) != len(before.stamps) {
+func (c *cacheInputs) unchangedSince(before *cacheInputs) bool {
+	if len(c.stamps) != len(before.stamps) {
 		return false
 	}
-	for name, s := range v.stamps {
+	for name, s := range c.stamps {
 		if before.stamps[name] != s {
 			return false
 		}

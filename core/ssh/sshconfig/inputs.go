@@ -62,13 +62,13 @@ func newCacheInputs(environ []string) *cacheInputs {
 }
 
 // mayRunMatchExec reports whether the configuration contains a Match exec, or is not fully known.
-func (v *cacheInputs) mayRunMatchExec() bool {
-	for _, f := range v.files {
+func (c *cacheInputs) mayRunMatchExec() bool {
+	for _, f := range c.files {
 		if f.matchExecCount > 0 {
 			return true
 		}
 	}
-	return v.cacheKey == ""
+	return c.cacheKey == ""
 }
 
 // fileID is the device and the inode of a file.
@@ -102,14 +102,14 @@ type notCacheableError string
 
 func (e notCacheableError) Error() string { return string(e) }
 
-func (v *cacheInputs) addToDigest(parts ...string) {
+func (c *cacheInputs) addToDigest(parts ...string) {
 	for _, p := range parts {
-		fmt.Fprintf(v.hasher, "%d:", len(p))
-		io.WriteString(v.hasher, p)
+		fmt.Fprintf(c.hasher, "%d:", len(p))
+		io.WriteString(c.hasher, p)
 	}
 }
 
-func (v *cacheInputs) digest() string { return hex.EncodeToString(v.hasher.Sum(nil)) }
+func (c *cacheInputs) digest() string { return hex.EncodeToString(c.hasher.Sum(nil)) }
 
 // hashCacheInputs reads and hashes everything that ssh's answer for a host depends on.
 func (r Resolver) hashCacheInputs(program, host string, f Flags) *cacheInputs {
@@ -139,27 +139,27 @@ func (r Resolver) hashCacheInputs(program, host string, f Flags) *cacheInputs {
 
 // hashSSHAndSystem adds the ssh binary, the user account and the system settings to the cache key. It disables caching
 // if ssh is a wrapper script, because a script's output could depend on anything.
-func (v *cacheInputs) hashSSHAndSystem(program string) error {
+func (c *cacheInputs) hashSSHAndSystem(program string) error {
 	for _, name := range append([]string{program}, systemFiles...) {
-		if err := v.recordFileStamp(name); err != nil {
+		if err := c.recordFileStamp(name); err != nil {
 			return err
 		}
-		v.addToDigest(name, fmt.Sprint(v.stamps[name]))
+		c.addToDigest(name, fmt.Sprint(c.stamps[name]))
 	}
 
 	name, home := currentAccount()
 	fips, _ := os.ReadFile("/proc/sys/crypto/fips_enabled") // the file does not exist on most systems
-	v.addToDigest("fleet-ssh-config-3", strconv.Itoa(os.Getuid()), strconv.Itoa(os.Geteuid()), name, home, localHost(), string(fips))
+	c.addToDigest("fleet-ssh-config-3", strconv.Itoa(os.Getuid()), strconv.Itoa(os.Geteuid()), name, home, localHost(), string(fips))
 
 	var variables []string
-	for _, kv := range v.environ {
+	for _, kv := range c.environ {
 		if slices.ContainsFunc(systemEnvPrefixes, func(start string) bool { return strings.HasPrefix(kv, start) }) {
 			variables = append(variables, kv)
 		}
 	}
 
 	slices.Sort(variables)
-	v.addToDigest(variables...)
+	c.addToDigest(variables...)
 	f, err := os.Open(program)
 	if err != nil {
 		return notCacheableError("cannot read the ssh program")
@@ -189,11 +189,11 @@ func hasExecutableMagic(head []byte) bool {
 	return false
 }
 
-// recordFileStamp adds the stamp of a file to v.stamps.
-func (v *cacheInputs) recordFileStamp(name string) error {
+// recordFileStamp adds the stamp of a file to c.stamps.
+func (c *cacheInputs) recordFileStamp(name string) error {
 	st, err := os.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		v.stamps[name] = fileStamp{missing: true}
+		c.stamps[name] = fileStamp{missing: true}
 		return nil
 	}
 	if err != nil {
@@ -205,32 +205,32 @@ func (v *cacheInputs) recordFileStamp(name string) error {
 		return notCacheableError("this file system does not report inode numbers")
 	}
 
-	v.stamps[name] = s
+	c.stamps[name] = s
 	return nil
 }
 
 // hashArgsAndConfig adds the ssh -G arguments and the configuration files to the digest.
-func (v *cacheInputs) hashArgsAndConfig(r Resolver, host string, f Flags) error {
+func (c *cacheInputs) hashArgsAndConfig(r Resolver, host string, f Flags) error {
 	name, home := currentAccount()
-	v.systemConfigDir = "/etc/ssh"
-	if v.defaults != nil {
-		home = cmp.Or(homeFromKnownHosts(v.defaults.dump.firstValue("userknownhostsfile")), home)
-		if known := splitFileList(v.defaults.dump.firstValue("globalknownhostsfile"))[0]; filepath.IsAbs(known) {
-			v.systemConfigDir = filepath.Dir(known)
+	c.systemConfigDir = "/etc/ssh"
+	if c.defaults != nil {
+		home = cmp.Or(homeFromKnownHosts(c.defaults.dump.firstValue("userknownhostsfile")), home)
+		if known := splitFileList(c.defaults.dump.firstValue("globalknownhostsfile"))[0]; filepath.IsAbs(known) {
+			c.systemConfigDir = filepath.Dir(known)
 		}
 	}
 
-	v.expander = &expander{alias: host, hostName: host, remoteUser: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22),
+	c.expander = &expander{alias: host, hostName: host, remoteUser: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22),
 		lastJumpHost: f.ProxyJump, localUser: name, home: home,
-		localHost: localHost(), lookupEnv: func(name string) (string, bool) { return lookupVariable(v.environ, name) }, supportsJumpToken: true}
-	v.addToDigest(host, home, v.systemConfigDir)
-	v.addToDigest(f.Args()...)
+		localHost: localHost(), lookupEnv: func(name string) (string, bool) { return lookupVariable(c.environ, name) }, supportsJumpToken: true}
+	c.addToDigest(host, home, c.systemConfigDir)
+	c.addToDigest(f.Args()...)
 	for _, a := range f.Args() {
-		v.hashReferencedEnvVars(a)
+		c.hashReferencedEnvVars(a)
 	}
 
 	for _, o := range f.Options {
-		if err := v.hashLineDependencies(o, lineSource{includeDepth: -1}, &configFile{}); err != nil {
+		if err := c.hashLineDependencies(o, lineSource{includeDepth: -1}, &configFile{}); err != nil {
 			return fmt.Errorf("-o %s: %w", o, err)
 		}
 	}
@@ -238,7 +238,7 @@ func (v *cacheInputs) hashArgsAndConfig(r Resolver, host string, f Flags) error 
 	for _, i := range f.IdentityFiles {
 		// The answer depends on whether an identity file exists, because ssh prints a warning if it is
 		// missing.
-		path, err := v.expander.expandTilde(i)
+		path, err := c.expander.expandTilde(i)
 		if err != nil {
 			return err
 		}
@@ -246,7 +246,7 @@ func (v *cacheInputs) hashArgsAndConfig(r Resolver, host string, f Flags) error 
 			return err
 		}
 		_, err = os.Stat(path)
-		v.addToDigest(fmt.Sprint(err))
+		c.addToDigest(fmt.Sprint(err))
 	}
 
 	if f.ConfigFile != "" {
@@ -257,21 +257,21 @@ func (v *cacheInputs) hashArgsAndConfig(r Resolver, host string, f Flags) error 
 		if err != nil {
 			return err
 		}
-		return v.hashFileAndIncludes(path, lineSource{isUserConfig: true})
+		return c.hashFileAndIncludes(path, lineSource{isUserConfig: true})
 	}
 
 	if !filepath.IsAbs(home) {
 		return notCacheableError("the account's home directory is unknown")
 	}
-	if err := v.hashFileAndIncludes(filepath.Join(home, ".ssh", "config"), lineSource{isUserConfig: true}); err != nil {
+	if err := c.hashFileAndIncludes(filepath.Join(home, ".ssh", "config"), lineSource{isUserConfig: true}); err != nil {
 		return err
 	}
 
-	system := v.systemConfigDir + "/ssh_config"
-	if err := v.hashFileAndIncludes(system, lineSource{}); err != nil {
+	system := c.systemConfigDir + "/ssh_config"
+	if err := c.hashFileAndIncludes(system, lineSource{}); err != nil {
 		return err
 	}
-	if v.defaults == nil && v.stamps[system].missing {
+	if c.defaults == nil && c.stamps[system].missing {
 		return notCacheableError("the location of the system-wide ssh_config is not known yet")
 	}
 
@@ -286,21 +286,21 @@ type lineSource struct {
 }
 
 // hashFileAndIncludes adds a configuration file, and every file that it includes, to the digest.
-func (v *cacheInputs) hashFileAndIncludes(path string, in lineSource) error {
-	if v.filesReadCount++; in.includeDepth > maxIncludeDepth || v.filesReadCount > maxFiles {
+func (c *cacheInputs) hashFileAndIncludes(path string, in lineSource) error {
+	if c.filesReadCount++; in.includeDepth > maxIncludeDepth || c.filesReadCount > maxFiles {
 		return notCacheableError("there are too many configuration files")
 	}
 
-	text, err := v.scanAndHashFile(path)
+	text, err := c.scanAndHashFile(path)
 	if err != nil || text == nil {
 		return err
 	}
 
-	id := v.stamps[path].id
-	f := &configFile{sshMaySkip: in.sshMaySkip && (v.files[id] == nil || v.files[id].sshMaySkip)}
-	v.files[id] = f
+	id := c.stamps[path].id
+	f := &configFile{sshMaySkip: in.sshMaySkip && (c.files[id] == nil || c.files[id].sshMaySkip)}
+	c.files[id] = f
 	for _, line := range text.cacheRelevantLines {
-		if err := v.hashLineDependencies(line.text, in, f); err != nil {
+		if err := c.hashLineDependencies(line.text, in, f); err != nil {
 			return fmt.Errorf("%s line %d: %w", path, line.number, err)
 		}
 	}
@@ -310,17 +310,17 @@ func (v *cacheInputs) hashFileAndIncludes(path string, in lineSource) error {
 
 // scanAndHashFile scans a file, and adds its content, owner and mode to the digest. A missing file is
 // recorded in the digest too.
-func (v *cacheInputs) scanAndHashFile(path string) (*scannedFile, error) {
+func (c *cacheInputs) scanAndHashFile(path string) (*scannedFile, error) {
 	if path == "/dev/null" {
-		v.addToDigest("empty", path)
+		c.addToDigest("empty", path)
 		return nil, nil
 	}
 
 	// Check the file type first, because reading a pipe would consume data that is meant for ssh.
 	st, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		v.stamps[path] = fileStamp{missing: true}
-		v.addToDigest("missing", path)
+		c.stamps[path] = fileStamp{missing: true}
+		c.addToDigest("missing", path)
 		return nil, nil
 	}
 	if err != nil {
@@ -331,20 +331,20 @@ func (v *cacheInputs) scanAndHashFile(path string) (*scannedFile, error) {
 		return nil, notCacheableError(path + " is not a regular file")
 	}
 
-	text, err := v.cache.scanFileCached(path, st)
+	text, err := c.cache.scanFileCached(path, st)
 	if err != nil {
 		return nil, err
 	}
 
-	v.stamps[path] = text.stamp
-	v.addToDigest("file", path, text.digest)
+	c.stamps[path] = text.stamp
+	c.addToDigest("file", path, text.digest)
 	return text, nil
 }
 
 // areFilesOldEnough reports whether every file was last changed more than minFileAgeToCache ago. A newer file could be
 // modified again without its timestamp changing.
-func (v *cacheInputs) areFilesOldEnough(now time.Time) bool {
-	for _, s := range v.stamps {
+func (c *cacheInputs) areFilesOldEnough(now time.Time) bool {
+	for _, s := range c.stamps {
 		if !s.missing && now.Add(-minFileAgeToCache).UnixNano() < max(s.ctime, s.mtime) {
 			return false
 		}

@@ -32,48 +32,48 @@ type expander struct {
 	supportsJumpToken bool
 }
 
-func (p *expander) tokenValue(t byte) (string, bool) {
+func (e *expander) tokenValue(t byte) (string, bool) {
 	switch t {
 	case '%':
 		return "%", true
 	case 'C':
-		return p.connectionHash(p.supportsJumpToken), true
+		return e.connectionHash(e.supportsJumpToken), true
 	case 'd':
-		return p.home, true
+		return e.home, true
 	case 'h':
-		return p.hostName, true
+		return e.hostName, true
 	case 'i':
 		return strconv.Itoa(os.Getuid()), true
 	case 'j':
-		return p.lastJumpHost, p.supportsJumpToken
+		return e.lastJumpHost, e.supportsJumpToken
 	case 'k':
-		if p.hostKeyAlias != "" {
-			return p.hostKeyAlias, true
+		if e.hostKeyAlias != "" {
+			return e.hostKeyAlias, true
 		}
-		return p.alias, true
+		return e.alias, true
 	case 'L':
-		short, _, _ := strings.Cut(p.localHost, ".")
+		short, _, _ := strings.Cut(e.localHost, ".")
 		return short, true
 	case 'l':
-		return p.localHost, true
+		return e.localHost, true
 	case 'n':
-		return p.alias, true
+		return e.alias, true
 	case 'p':
-		return strconv.Itoa(p.port), true
+		return strconv.Itoa(e.port), true
 	case 'r':
-		return p.remoteUser, true
+		return e.remoteUser, true
 	case 'u':
-		return p.localUser, true
+		return e.localUser, true
 	}
 
 	return "", false
 }
 
 // connectionHash returns the value of %C.
-func (p *expander) connectionHash(withJump bool) string {
-	s := p.localHost + p.hostName + strconv.Itoa(p.port) + p.remoteUser
+func (e *expander) connectionHash(withJump bool) string {
+	s := e.localHost + e.hostName + strconv.Itoa(e.port) + e.remoteUser
 	if withJump {
-		s += p.lastJumpHost
+		s += e.lastJumpHost
 	}
 	sum := sha1.Sum([]byte(s))
 	return hex.EncodeToString(sum[:])
@@ -85,23 +85,23 @@ func expandError(s, format string, args ...any) error {
 
 // expandPath expands a file name: first a leading ~, and then tokens and ${VAR}. Substituted values are not
 // expanded again.
-func (p *expander) expandPath(s string) (string, error) {
-	t, err := p.expandTilde(s)
+func (e *expander) expandPath(s string) (string, error) {
+	t, err := e.expandTilde(s)
 	if err != nil {
 		return "", err
 	}
-	return p.expand(t, tokensCommon, true)
+	return e.expand(t, tokensCommon, true)
 }
 
 // expandTilde expands ~ and ~user. As in ssh, ~ is the home directory of the account, even if
 // HOME is different.
-func (p *expander) expandTilde(s string) (string, error) {
+func (e *expander) expandTilde(s string) (string, error) {
 	if !strings.HasPrefix(s, "~") {
 		return s, nil
 	}
 
 	name, rest, _ := strings.Cut(s[1:], "/")
-	home := p.home
+	home := e.home
 	if name != "" {
 		u, err := user.Lookup(name)
 		if err != nil {
@@ -116,26 +116,26 @@ func (p *expander) expandTilde(s string) (string, error) {
 // agentSocket converts an IdentityAgent value to a socket path, or to "" if there is no agent. An empty value and
 // "SSH_AUTH_SOCK" both mean $SSH_AUTH_SOCK, and $VAR is read from the environment. Any other value is a path,
 // whose tokens are replaced unless "expanded" says that ssh has already done so.
-func (p *expander) agentSocket(s string, expanded bool) (string, error) {
+func (e *expander) agentSocket(s string, expanded bool) (string, error) {
 	switch {
 	case s == "" || s == "SSH_AUTH_SOCK":
-		return p.getenv("SSH_AUTH_SOCK"), nil
+		return e.getenv("SSH_AUTH_SOCK"), nil
 	case isNone(s):
 		return "", nil
 	case strings.HasPrefix(s, "$") && !strings.HasPrefix(s, "${"):
 		if !isValidEnvName(s[1:]) {
 			return "", expandError(s, "%s is not a valid variable name", s[1:])
 		}
-		return p.getenv(s[1:]), nil
+		return e.getenv(s[1:]), nil
 	case expanded:
 		return s, nil
 	}
 
-	return p.expandPath(s)
+	return e.expandPath(s)
 }
 
-func (p *expander) getenv(name string) string {
-	v, _ := p.lookupEnv(name)
+func (e *expander) getenv(name string) string {
+	v, _ := e.lookupEnv(name)
 	return v
 }
 
@@ -152,18 +152,18 @@ func isEnvNameRune(r rune) bool {
 
 // expandProxyCommand expands the tokens in a ProxyCommand. A shell runs the result, so host and user names with shell
 // metacharacters are rejected, as in OpenSSH 9.6 and later.
-func (p *expander) expandProxyCommand(s string) (string, error) {
-	for _, v := range []string{p.hostName, p.alias, p.remoteUser} {
+func (e *expander) expandProxyCommand(s string) (string, error) {
+	for _, v := range []string{e.hostName, e.alias, e.remoteUser} {
 		if isShellUnsafe(v) {
 			return "", expandError(s, "%q contains shell metacharacters", v)
 		}
 	}
-	return p.expand(s, tokensProxy, false)
+	return e.expand(s, tokensProxy, false)
 }
 
 // expand replaces the % tokens in s. "tokens" lists the allowed letters; any other letter is an error. If
 // "variables" is true, ${VAR} is replaced too.
-func (p *expander) expand(s, tokens string, variables bool) (string, error) {
+func (e *expander) expand(s, tokens string, variables bool) (string, error) {
 	if !strings.ContainsAny(s, "%$") {
 		return s, nil
 	}
@@ -175,7 +175,7 @@ func (p *expander) expand(s, tokens string, variables bool) (string, error) {
 			if i++; i == len(s) {
 				return "", expandError(s, "it ends with %%")
 			}
-			v, known := p.tokenValue(s[i])
+			v, known := e.tokenValue(s[i])
 			if !known && s[i] == 'j' {
 				return "", expandError(s, "this ssh does not support %%j, which needs OpenSSH 9.6")
 			}
@@ -189,7 +189,7 @@ func (p *expander) expand(s, tokens string, variables bool) (string, error) {
 				return "", expandError(s, "${ is not closed")
 			}
 			name := s[i+2 : i+end]
-			v, set := p.lookupEnv(name)
+			v, set := e.lookupEnv(name)
 			if !set {
 				return "", expandError(s, "the variable %s is not set", name)
 			}

@@ -71,8 +71,8 @@ type limitedBuffer struct {
 	truncated bool
 }
 
-func (w *limitedBuffer) Write(p []byte) (int, error) {
-	n := min(len(p), w.limit-len(w.data))
-	w.data, w.truncated = append(w.data, p[:n]...), w.truncated || n < len(p)
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	n := min(len(p), b.limit-len(b.data))
+	b.data, b.truncated = append(b.data, p[:n]...), b.truncated || n < len(p)
 	return len(p), nil
 }

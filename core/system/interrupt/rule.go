@@ -51,13 +51,13 @@ type SignalPolicy struct {
 }
 
 // ActionFor records a signal that has just arrived, and returns what to do about it.
-func (r *SignalPolicy) ActionFor(sig os.Signal) Action {
-	if sig == r.lastSignal && time.Since(r.lastSignalAt) < DuplicateSignalWindow {
+func (p *SignalPolicy) ActionFor(sig os.Signal) Action {
+	if sig == p.lastSignal && time.Since(p.lastSignalAt) < DuplicateSignalWindow {
 		return Ignore
 	}
-	first := r.lastSignal == nil
-	r.lastSignal = sig
-	r.lastSignalAt = time.Now()
+	first := p.lastSignal == nil
+	p.lastSignal = sig
+	p.lastSignalAt = time.Now()
 	if first && sig != syscall.SIGHUP {
 		return Forward
 	}

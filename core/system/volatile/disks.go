@@ -13,9 +13,9 @@ func LocalFileSystems() [][]string {
 	return mountTable{mountInfo: string(mounts)}.localFileSystems()
 }
 
-func (s mountTable) localFileSystems() (all [][]string) {
+func (t mountTable) localFileSystems() (all [][]string) {
 	indexByDevice := map[string]int{}
-	for _, m := range s.mounts() {
+	for _, m := range t.mounts() {
 		if !m.isOnLocalDisk() || slices.Contains(strings.Split(m.options, ","), "ro") {
 			continue
 		}

@@ -42,23 +42,23 @@ type mountTable struct {
 
 type mount struct{ device, point, fsType, source, options string }
 
-func (s mountTable) whyVolatile(dir string) string {
-	m := s.mountOf(dir)
+func (t mountTable) whyVolatile(dir string) string {
+	m := t.mountOf(dir)
 	switch {
 	case m.inMemory():
 		return dir + " is on an in-memory file system"
 	case m.fsType != "overlay":
 		return ""
-	case s.mountOf(m.upperDir()).inMemory(), m.point == "/" && s.bootsWithRAMOverlay():
+	case t.mountOf(m.upperDir()).inMemory(), m.point == "/" && t.bootsWithRAMOverlay():
 		return dir + " is on an overlay that keeps its changes in memory"
 	}
 	return ""
 }
 
 // mountOf returns the zero mount if the path is unknown.
-func (s mountTable) mountOf(path string) mount {
-	device := s.deviceOf(path)
-	for _, m := range s.mounts() {
+func (t mountTable) mountOf(path string) mount {
+	device := t.deviceOf(path)
+	for _, m := range t.mounts() {
 		if m.device == device {
 			return m
 		}
@@ -66,8 +66,8 @@ func (s mountTable) mountOf(path string) mount {
 	return mount{}
 }
 
-func (s mountTable) mounts() (all []mount) {
-	for line := range strings.Lines(s.mountInfo) {
+func (t mountTable) mounts() (all []mount) {
+	for line := range strings.Lines(t.mountInfo) {
 		before, after, _ := strings.Cut(line, " - ")
 		fields, system := strings.Fields(before), strings.Fields(after)
 		if len(fields) >= 5 && len(system) == 3 {
@@ -83,8 +83,8 @@ func unescape(path string) string {
 }
 
 // bootsWithRAMOverlay knows the initial RAM disks of systemd, Raspberry Pi OS and Ubuntu, which can hide the upper layer.
-func (s mountTable) bootsWithRAMOverlay() bool {
-	return slices.ContainsFunc(strings.Fields(s.kernelCmdline), func(word string) bool {
+func (t mountTable) bootsWithRAMOverlay() bool {
+	return slices.ContainsFunc(strings.Fields(t.kernelCmdline), func(word string) bool {
 		return word == "systemd.volatile=overlay" || word == "boot=overlay" || strings.HasPrefix(word, "overlayroot=tmpfs")
 	})
 }

@@ -21,34 +21,34 @@ type scrollback struct {
 	truncated bool // old lines were dropped
 }
 
-func (h *scrollback) add(cells []cell, continues bool) {
-	h.rowsAdded++
-	h.text = appendCells(h.text, cells)
+func (s *scrollback) add(cells []cell, continues bool) {
+	s.rowsAdded++
+	s.text = appendCells(s.text, cells)
 	if !continues {
-		h.text = append(h.text, newline...)
+		s.text = append(s.text, newline...)
 	}
-	if len(h.text) > 2*maxScrollbackBytes {
-		h.trim()
+	if len(s.text) > 2*maxScrollbackBytes {
+		s.trim()
 	}
 }
 
 // trim drops what exceeds the limits.
-func (h *scrollback) trim() {
-	from := h.offsetOfLastLines(MaxScrollbackLines)
-	if earliest := len(h.text) - maxScrollbackBytes; from < earliest {
-		from = earliest + SafeStartOffset(h.text[earliest:])
+func (s *scrollback) trim() {
+	from := s.offsetOfLastLines(MaxScrollbackLines)
+	if earliest := len(s.text) - maxScrollbackBytes; from < earliest {
+		from = earliest + SafeStartOffset(s.text[earliest:])
 	}
 	if from > 0 {
-		h.text = slices.Delete(h.text, 0, from)
-		h.truncated = true
+		s.text = slices.Delete(s.text, 0, from)
+		s.truncated = true
 	}
 }
 
 // offsetOfLastLines returns the offset of the last n complete lines.
-func (h *scrollback) offsetOfLastLines(n int) int {
-	end := len(h.text)
+func (s *scrollback) offsetOfLastLines(n int) int {
+	end := len(s.text)
 	for range n + 1 {
-		if end = bytes.LastIndexByte(h.text[:end], '\n'); end < 0 {
+		if end = bytes.LastIndexByte(s.text[:end], '\n'); end < 0 {
 			break
 		}
 	}

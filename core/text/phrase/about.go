@@ -35,14 +35,14 @@ type machineDoc struct {
 }
 
 // MarshalJSON implements json.Marshaler.
-func (a machineDoc) MarshalJSON() ([]byte, error) {
+func (d machineDoc) MarshalJSON() ([]byte, error) {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(printable.NewWriter(&text))
 	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(a.doc); err != nil {
+	if err := encoder.Encode(d.doc); err != nil {
 		return nil, fmt.Errorf("cannot encode the document: %w", err)
 	}
-	return appendMachineRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
+	return appendMachineRef(bytes.TrimSpace(text.Bytes()), d.ref), nil
 }
 
 // appendMachineRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.

@@ -96,15 +96,15 @@ type escapingWriter struct {
 	pending []byte // a partial character or \r, held back until the next write
 }
 
-func (l *escapingWriter) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (w *escapingWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
-	if len(l.pending) == 0 && isPrintableASCII(p, true) {
-		return l.w.Write(p)
+	if len(w.pending) == 0 && isPrintableASCII(p, true) {
+		return w.w.Write(p)
 	}
 
-	text := append(l.pending, p...)
+	text := append(w.pending, p...)
 	whole := len(text)
 	for i := 1; i <= min(utf8.UTFMax, len(text)); i++ {
 		if c := text[len(text)-i]; utf8.RuneStart(c) {
@@ -116,8 +116,8 @@ func (l *escapingWriter) Write(p []byte) (int, error) {
 		}
 	}
 
-	l.pending = append([]byte(nil), text[whole:]...)
-	if _, err := l.w.Write(appendEscaped(nil, string(text[:whole]), true)); err != nil {
+	w.pending = append([]byte(nil), text[whole:]...)
+	if _, err := w.w.Write(appendEscaped(nil, string(text[:whole]), true)); err != nil {
 		return 0, err
 	}
 

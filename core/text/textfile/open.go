@@ -33,8 +33,8 @@ type interruptibleFile struct {
 	stopSignals func()
 }
 
-func (s interruptibleFile) Read(p []byte) (int, error) {
-	n, err := s.reader.Read(p)
+func (f interruptibleFile) Read(p []byte) (int, error) {
+	n, err := f.reader.Read(p)
 	return n, asInterruptError(err)
 }
 
@@ -46,9 +46,9 @@ func asInterruptError(err error) error {
 	return err
 }
 
-func (s interruptibleFile) Close() error {
-	s.stopSignals()
-	return s.file.Close()
+func (f interruptibleFile) Close() error {
+	f.stopSignals()
+	return f.file.Close()
 }
 
 // WithContext returns a reader that stops waiting for r when the context ends. If a read is pending at that
@@ -61,12 +61,12 @@ type contextReader struct {
 	buf []byte // a private buffer, because a canceled read may still complete after Read has returned
 }
 
-func (u *contextReader) Read(p []byte) (int, error) {
-	if len(u.buf) < len(p) {
-		u.buf = make([]byte, len(p))
+func (r *contextReader) Read(p []byte) (int, error) {
+	if len(r.buf) < len(p) {
+		r.buf = make([]byte, len(p))
 	}
-	buf := u.buf[:len(p)]
-	n, err := callWithContext(u.ctx, func() (int, error) { return u.r.Read(buf) })
+	buf := r.buf[:len(p)]
+	n, err := callWithContext(r.ctx, func() (int, error) { return r.r.Read(buf) })
 	return copy(p, buf[:n]), err
 }
 

@@ -47,14 +47,14 @@ func (p *Plan) setAuthorEnvVar(pending []*PendingOrder) error {
 
 // authorFingerprint returns the fingerprint of the key that wrote the record's command. That is the record's signer, unless the
 // record is for a retry of someone else's command.
-func (m *teamRecord) authorFingerprint() string {
-	return cmp.Or(m.AuthorFingerprint, m.signerFingerprint)
+func (r *teamRecord) authorFingerprint() string {
+	return cmp.Or(r.AuthorFingerprint, r.signerFingerprint)
 }
 
 // AuthorFingerprint returns the fingerprint of the key that wrote an order's command, or "" if the team has no record of it.
 // Call FillSignerAndCommand with the order first.
-func (m *TeamRecords) AuthorFingerprint(o wire.OrderRecord) string {
-	if found := m.ofOrder(o); found != nil {
+func (t *TeamRecords) AuthorFingerprint(o wire.OrderRecord) string {
+	if found := t.ofOrder(o); found != nil {
 		return found.authorFingerprint()
 	}
 	return ""
@@ -62,8 +62,8 @@ func (m *TeamRecords) AuthorFingerprint(o wire.OrderRecord) string {
 
 // KeyMayRunCommand reports whether the team's record of an order shows that a key may run its command. It does not judge
 // the machine. Call FillSignerAndCommand with the order first.
-func (m *TeamRecords) KeyMayRunCommand(o wire.OrderRecord, key wire.Signer) bool {
-	found := m.ofOrder(o)
+func (t *TeamRecords) KeyMayRunCommand(o wire.OrderRecord, key wire.Signer) bool {
+	found := t.ofOrder(o)
 	return found != nil && orderformat.CheckSignerLimits(key, found.sampleOrder()) == nil
 }
 

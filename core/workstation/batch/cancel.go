@@ -72,20 +72,20 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 
 // StopFailed reports whether an order will keep running, because its stop request could not be sent or the machine
 // rejected it.
-func (s *Cancellation) StopFailed(o wire.OrderRecord) bool {
+func (c *Cancellation) StopFailed(o wire.OrderRecord) bool {
 	if wire.IsEndedOrderState(o.State) {
 		return false
 	}
 	obeyed := o.StopStatus == "" || o.StopStatus == wire.StopSent || o.StopStatus == wire.StopAccepted
-	return s.StopErrByMachine[o.Machine] != nil || !obeyed
+	return c.StopErrByMachine[o.Machine] != nil || !obeyed
 }
 
 // CheckAllEnded returns an error unless all the orders have ended. "stopped" is true if the user passed --running, so that
 // stop requests were sent.
-func (s *Cancellation) CheckAllEnded(stopped bool) error {
+func (c *Cancellation) CheckAllEnded(stopped bool) error {
 	var open, refused, undoing int
 	var askSigner remedy.Step
-	for _, o := range s.ClaimedOrders {
+	for _, o := range c.ClaimedOrders {
 		if !wire.IsEndedOrderState(o.State) {
 			open++
 			if wire.PhaseRank(o.Phase) >= wire.PhaseRank(wire.PhaseUndo) {
@@ -93,7 +93,7 @@ func (s *Cancellation) CheckAllEnded(stopped bool) error {
 			}
 		}
 
-		if s.StopFailed(o) {
+		if c.StopFailed(o) {
 			refused++
 		}
 
@@ -105,7 +105,7 @@ func (s *Cancellation) CheckAllEnded(stopped bool) error {
 		}
 	}
 
-	name := s.OrdersAfterCancel.OrderArg
+	name := c.OrdersAfterCancel.OrderArg
 	switch {
 	case open == 0:
 		return nil

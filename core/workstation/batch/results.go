@@ -24,19 +24,19 @@ func NewVerifyingClient(p *localstate.Plane, client *planeclient.Client) Verifyi
 }
 
 // Order returns one order.
-func (r VerifyingClient) Order(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
-	return r.verifyOrder(r.client.Order(ctx, machine, id))
+func (c VerifyingClient) Order(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+	return c.verifyOrder(c.client.Order(ctx, machine, id))
 }
 
 // CancelOrder cancels an order that is still waiting.
-func (r VerifyingClient) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
-	return r.verifyOrder(r.client.CancelOrder(ctx, machine, id))
+func (c VerifyingClient) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+	return c.verifyOrder(c.client.CancelOrder(ctx, machine, id))
 }
 
 // EachOrder is planeclient.Client.EachOrder with verified results.
-func (r VerifyingClient) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
-	return r.client.EachOrder(ctx, f, func(answer planeclient.Unverified[wire.OrderRecord], memory int) error {
-		o, err := r.verifyOrder(answer, nil)
+func (c VerifyingClient) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
+	return c.client.EachOrder(ctx, f, func(answer planeclient.Unverified[wire.OrderRecord], memory int) error {
+		o, err := c.verifyOrder(answer, nil)
 		if err != nil {
 			return err
 		}
@@ -45,27 +45,27 @@ func (r VerifyingClient) EachOrder(ctx context.Context, f wire.OrderFilter, each
 }
 
 // Orders returns all orders that the filter selects, newest first.
-func (r VerifyingClient) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
-	answer, err := r.client.Orders(ctx, f)
+func (c VerifyingClient) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
+	answer, err := c.client.Orders(ctx, f)
 	if err != nil {
 		return nil, err
 	}
 	orders := answer.WithoutVerifying()
-	if err := r.verifyAll(orders); err != nil {
+	if err := c.verifyAll(orders); err != nil {
 		return nil, err
 	}
 	return orders, nil
 }
 
 // ReleaseReport is planeclient.Client.Releases with verified results.
-func (r VerifyingClient) ReleaseReport(ctx context.Context) (wire.ReleaseReport, error) {
-	answer, err := r.client.Releases(ctx)
+func (c VerifyingClient) ReleaseReport(ctx context.Context) (wire.ReleaseReport, error) {
+	answer, err := c.client.Releases(ctx)
 	if err != nil {
 		return wire.ReleaseReport{}, err
 	}
 	report := answer.WithoutVerifying()
 	for _, m := range report.Machines {
-		if err := cmp.Or(r.verifyAll(m.Orders), r.verifyAll(m.RepeatInstallOrders)); err != nil {
+		if err := cmp.Or(c.verifyAll(m.Orders), c.verifyAll(m.RepeatInstallOrders)); err != nil {
 			return wire.ReleaseReport{}, err
 		}
 	}
@@ -73,14 +73,14 @@ func (r VerifyingClient) ReleaseReport(ctx context.Context) (wire.ReleaseReport,
 }
 
 // verify checks an order's result, and fills in MachineID for JSON output.
-func (r VerifyingClient) verify(o *wire.OrderRecord) error {
+func (c VerifyingClient) verify(o *wire.OrderRecord) error {
 	o.MachineID = o.Machine
-	return r.store.markInterruptedIfUnverified(o)
+	return c.store.markInterruptedIfUnverified(o)
 }
 
-func (r VerifyingClient) verifyAll(orders []wire.OrderRecord) error {
+func (c VerifyingClient) verifyAll(orders []wire.OrderRecord) error {
 	for i := range orders {
-		if err := r.verify(&orders[i]); err != nil {
+		if err := c.verify(&orders[i]); err != nil {
 			return err
 		}
 	}
@@ -89,10 +89,10 @@ func (r VerifyingClient) verifyAll(orders []wire.OrderRecord) error {
 
 // verifyOrder verifies the order that a plane client call returned. It also takes the call's error, so that it can wrap
 // the call directly.
-func (r VerifyingClient) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], err error) (wire.OrderRecord, error) {
+func (c VerifyingClient) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], err error) (wire.OrderRecord, error) {
 	o := answer.WithoutVerifying()
 	if err == nil {
-		err = r.verify(&o)
+		err = c.verify(&o)
 	}
 	if err != nil {
 		return wire.OrderRecord{}, err
@@ -101,7 +101,7 @@ func (r VerifyingClient) verifyOrder(answer planeclient.Unverified[wire.OrderRec
 }
 
 // verifySubmitted is like verifyOrder, for calls that submit several orders or stop requests.
-func (r VerifyingClient) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResult], err error) ([]wire.OrderResult, error) {
+func (c VerifyingClient) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResult], err error) ([]wire.OrderResult, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (r VerifyingClient) verifySubmitted(answer planeclient.Unverified[[]wire.Or
 		if result.Order == nil {
 			continue
 		}
-		if err := r.verify(result.Order); err != nil {
+		if err := c.verify(result.Order); err != nil {
 			return nil, err
 		}
 	}

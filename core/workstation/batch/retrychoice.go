@@ -23,10 +23,10 @@ type RetryScope struct {
 }
 
 // Batch returns the whole batch.
-func (n *RetryScope) Batch() *wire.Batch { return n.wholeBatch.Batch }
+func (s *RetryScope) Batch() *wire.Batch { return s.wholeBatch.Batch }
 
 // Orders returns the orders that the argument names.
-func (n *RetryScope) Orders() []wire.OrderRecord { return n.selected.Orders }
+func (s *RetryScope) Orders() []wire.OrderRecord { return s.selected.Orders }
 
 // FindRetryScope looks up the ORDER argument of fleet order retry, together with the batch that it belongs to.
 func (f *Finder) FindRetryScope(ctx context.Context, word string) (*RetryScope, error) {
@@ -56,11 +56,11 @@ func wasCancelledByUser(o wire.OrderRecord) bool {
 }
 
 // ShouldRetry reports whether a retry repeats the order.
-func (n *RetryScope) ShouldRetry(o wire.OrderRecord) bool {
+func (s *RetryScope) ShouldRetry(o wire.OrderRecord) bool {
 	if needsRetry(o) {
 		return true
 	}
-	return n.WithCancelled && wasCancelledByUser(o)
+	return s.WithCancelled && wasCancelledByUser(o)
 }
 
 func needsRetry(o wire.OrderRecord) bool {
@@ -72,8 +72,8 @@ func needsRetry(o wire.OrderRecord) bool {
 }
 
 // HasSkippedCancelledOrders reports whether a retry leaves out orders that a user has cancelled.
-func (n *RetryScope) HasSkippedCancelledOrders() bool {
-	return !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasCancelledByUser)
+func (s *RetryScope) HasSkippedCancelledOrders() bool {
+	return !s.WithCancelled && slices.ContainsFunc(s.Orders(), wasCancelledByUser)
 }
 
 // retrySource is a local or team record from which a retry can take its command.

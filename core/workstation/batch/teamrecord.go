@@ -155,26 +155,26 @@ func RecordExpiry(v *teamdir.View, key *depot.AgeKey, item depot.ShelfItem, file
 
 // sampleOrder rebuilds an order from the record's command, so that it can be compared with the evidence that a machine
 // reports. Variable values and input are placeholders.
-func (m *teamRecord) sampleOrder() *wire.Order {
-	job := Job{Work: m.Work, SecretInputs: SecretInputs{Env: map[string]wire.Exact{}, Stdin: m.InputDigest}}
-	for _, name := range m.VariableNames {
+func (r *teamRecord) sampleOrder() *wire.Order {
+	job := Job{Work: r.Work, SecretInputs: SecretInputs{Env: map[string]wire.Exact{}, Stdin: r.InputDigest}}
+	for _, name := range r.VariableNames {
 		job.SecretInputs.Env[name] = ""
 	}
-	return job.SampleOrder(m.SubmittedAt)
+	return job.SampleOrder(r.SubmittedAt)
 }
 
 // matchesOrderAndEvidence reports whether this is a true record of the order: it lists the order, and matches any evidence that the
 // machine reported.
-func (m *teamRecord) matchesOrderAndEvidence(o wire.OrderRecord) bool {
+func (r *teamRecord) matchesOrderAndEvidence(o wire.OrderRecord) bool {
 	evidence := o.ResultProof.TeamRecordEvidence
-	isContradicted := evidence != "" && evidence != m.expectedEvidenceDigest
-	return m.listsOrder(o) && !isContradicted
+	isContradicted := evidence != "" && evidence != r.expectedEvidenceDigest
+	return r.listsOrder(o) && !isContradicted
 }
 
 // listsOrder reports whether the record lists this order. Unlike matchesOrderAndEvidence, it does not check the machine's evidence.
-func (m *teamRecord) listsOrder(o wire.OrderRecord) bool {
-	digest, named := m.orderDigestByMachine[o.Machine]
-	sameOrder := m.BatchID == o.Batch && m.OrderID == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)
+func (r *teamRecord) listsOrder(o wire.OrderRecord) bool {
+	digest, named := r.orderDigestByMachine[o.Machine]
+	sameOrder := r.BatchID == o.Batch && r.OrderID == o.ID && r.ExpiresAt.Equal(o.ExpiresAt.Time)
 	fitsProof := o.ResultProof.OrderDigestPrefix == "" || o.ResultProof.OrderDigestPrefix == digest
 	return named && sameOrder && fitsProof
 }

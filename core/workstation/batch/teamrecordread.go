@@ -52,26 +52,26 @@ func (f *Finder) TeamRecords(d *localstate.Depot) *TeamRecords {
 }
 
 // Close closes the connections to the depot.
-func (m *TeamRecords) Close() {
-	if m != nil {
-		m.depot.Close()
+func (t *TeamRecords) Close() {
+	if t != nil {
+		t.depot.Close()
 	}
 }
 
-func (m *TeamRecords) shelf() depot.Shelf { return m.depot.Shelf(string(m.team.Chain.IdentityDigest)) }
+func (t *TeamRecords) shelf() depot.Shelf { return t.depot.Shelf(string(t.team.Chain.IdentityDigest)) }
 
 // loadBatches reads the records of the batches with these IDs.
-func (m *TeamRecords) loadBatches(ctx context.Context, batches ...string) error {
+func (t *TeamRecords) loadBatches(ctx context.Context, batches ...string) error {
 	var dirs []string
 	for _, batch := range batches {
-		dirs = append(dirs, teamRecordShelfDir(m.team, batch))
+		dirs = append(dirs, teamRecordShelfDir(t.team, batch))
 	}
-	return m.loadDirs(ctx, dirs)
+	return t.loadDirs(ctx, dirs)
 }
 
-func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
+func (t *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	dirs = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(dirs))), func(dir string) bool {
-		_, read := m.recordsByDir[dir]
+		_, read := t.recordsByDir[dir]
 		return read
 	})
 
@@ -84,9 +84,9 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	}
 
 	var found []listedRecord
-	err := depot.ReadMany(ctx, m.shelf(), dirs, func(item depot.ShelfItem, file []byte) {
-		if record, err := m.decryptAndVerify(file); err != nil {
-			m.reportRejectedRecord(err)
+	err := depot.ReadMany(ctx, t.shelf(), dirs, func(item depot.ShelfItem, file []byte) {
+		if record, err := t.decryptAndVerify(file); err != nil {
+			t.reportRejectedRecord(err)
 		} else {
 			found = append(found, listedRecord{item, record})
 		}
@@ -96,7 +96,7 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	}
 
 	for _, dir := range dirs {
-		m.recordsByDir[dir] = nil
+		t.recordsByDir[dir] = nil
 	}
 
 	slices.SortFunc(found, func(a, b listedRecord) int {
@@ -104,34 +104,34 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	})
 	for _, listed := range found {
 		dir := depot.ShelfDir(listed.Name)
-		m.recordsByDir[dir] = append(m.recordsByDir[dir], listed.record)
+		t.recordsByDir[dir] = append(t.recordsByDir[dir], listed.record)
 	}
 
 	return nil
 }
 
 // ClearCache frees the memory of the records that were read.
-func (m *TeamRecords) ClearCache() {
-	if m != nil {
-		clear(m.recordsByDir)
-		clear(m.loadedBytesByLimitedKey)
+func (t *TeamRecords) ClearCache() {
+	if t != nil {
+		clear(t.recordsByDir)
+		clear(t.loadedBytesByLimitedKey)
 	}
 }
 
-func (m *TeamRecords) decryptAndVerify(file []byte) (*teamRecord, error) {
-	opened, err := m.depot.DecryptionKey.Open(file)
+func (t *TeamRecords) decryptAndVerify(file []byte) (*teamRecord, error) {
+	opened, err := t.depot.DecryptionKey.Open(file)
 	if err != nil {
 		return nil, err
 	}
 
-	record, err := parseAndVerifyRecord(m.team, opened)
-	if err != nil || mayRunAnyCommand(m.team, record.signerFingerprint) {
+	record, err := parseAndVerifyRecord(t.team, opened)
+	if err != nil || mayRunAnyCommand(t.team, record.signerFingerprint) {
 		return record, err
 	}
 
-	m.loadedBytesByLimitedKey[record.signerFingerprint] += len(opened)
-	if m.loadedBytesByLimitedKey[record.signerFingerprint] > maxLimitedKeyBytes {
-		name, _ := m.signerName(record)
+	t.loadedBytesByLimitedKey[record.signerFingerprint] += len(opened)
+	if t.loadedBytesByLimitedKey[record.signerFingerprint] > maxLimitedKeyBytes {
+		name, _ := t.signerName(record)
 		return nil, fmt.Errorf("the records of %s exceed %d MiB", name, maxLimitedKeyBytes>>20)
 	}
 
@@ -139,24 +139,24 @@ func (m *TeamRecords) decryptAndVerify(file []byte) (*teamRecord, error) {
 }
 
 // ReadFailed reports whether FillSignerAndCommand could not read all records.
-func (m *TeamRecords) ReadFailed() bool { return m != nil && m.readFailed }
+func (t *TeamRecords) ReadFailed() bool { return t != nil && t.readFailed }
 
-func (m *TeamRecords) reportRejectedRecord(err error) {
+func (t *TeamRecords) reportRejectedRecord(err error) {
 	switch {
-	case !errors.Is(err, depot.ErrNotRecipient) || m.depot.MissingTeamKeyHint == "":
-		m.progress.Notef("fleet: ignoring a record in the depot: %s", err)
-	case !m.missingKeyReported:
-		m.missingKeyReported = true
-		m.progress.Notef("fleet: cannot read the team's records: %s", m.depot.MissingTeamKeyHint)
+	case !errors.Is(err, depot.ErrNotRecipient) || t.depot.MissingTeamKeyHint == "":
+		t.progress.Notef("fleet: ignoring a record in the depot: %s", err)
+	case !t.missingKeyReported:
+		t.missingKeyReported = true
+		t.progress.Notef("fleet: cannot read the team's records: %s", t.depot.MissingTeamKeyHint)
 	}
 }
 
 // ofOrder returns the oldest record that describes an order, or nil. The order's batch must be loaded already.
-func (m *TeamRecords) ofOrder(o wire.OrderRecord) *teamRecord {
-	if m == nil {
+func (t *TeamRecords) ofOrder(o wire.OrderRecord) *teamRecord {
+	if t == nil {
 		return nil
 	}
-	records := m.recordsByDir[teamRecordShelfDir(m.team, o.Batch)]
+	records := t.recordsByDir[teamRecordShelfDir(t.team, o.Batch)]
 	if i := slices.IndexFunc(records, func(candidate *teamRecord) bool { return candidate.matchesOrderAndEvidence(o) }); i >= 0 {
 		return records[i]
 	}
@@ -164,9 +164,9 @@ func (m *TeamRecords) ofOrder(o wire.OrderRecord) *teamRecord {
 }
 
 // ofOrders returns the records that describe the orders, oldest first and without duplicates.
-func (m *TeamRecords) ofOrders(orders []wire.OrderRecord) (records []*teamRecord) {
+func (t *TeamRecords) ofOrders(orders []wire.OrderRecord) (records []*teamRecord) {
 	for _, o := range orders {
-		if found := m.ofOrder(o); found != nil && !slices.Contains(records, found) {
+		if found := t.ofOrder(o); found != nil && !slices.Contains(records, found) {
 			records = append(records, found)
 		}
 	}
@@ -176,8 +176,8 @@ func (m *TeamRecords) ofOrders(orders []wire.OrderRecord) (records []*teamRecord
 
 // FillSignerAndCommand fills in each order's Signer, and its Argv if that is missing, from the team's records. If the depot
 // fails, it prints a message, and later calls do nothing.
-func (m *TeamRecords) FillSignerAndCommand(ctx context.Context, orders []wire.OrderRecord) {
-	if m == nil || m.readFailed {
+func (t *TeamRecords) FillSignerAndCommand(ctx context.Context, orders []wire.OrderRecord) {
+	if t == nil || t.readFailed {
 		return
 	}
 
@@ -188,42 +188,42 @@ func (m *TeamRecords) FillSignerAndCommand(ctx context.Context, orders []wire.Or
 		}
 	}
 
-	if err := m.loadBatches(ctx, batches...); err != nil {
-		m.readFailed = true
-		printDepotError(m.progress, "cannot read the team's records", err)
+	if err := t.loadBatches(ctx, batches...); err != nil {
+		t.readFailed = true
+		printDepotError(t.progress, "cannot read the team's records", err)
 	}
 
 	for i, o := range orders {
-		if found := m.ofOrder(o); found != nil {
-			orders[i].SignerName, _ = m.signerName(found)
+		if found := t.ofOrder(o); found != nil {
+			orders[i].SignerName, _ = t.signerName(found)
 			if len(o.Argv) == 0 {
 				orders[i].Argv = found.Work.Argv
 				orders[i].FetchPaths = found.Work.FetchPaths
 			}
 		} else {
-			m.warnOfFalseRecords(o)
+			t.warnOfFalseRecords(o)
 		}
 	}
 }
 
 // warnOfFalseRecords warns about records that list this order but do not match what the machine says it ran. It reports
 // each record once.
-func (m *TeamRecords) warnOfFalseRecords(o wire.OrderRecord) {
-	for _, record := range m.recordsByDir[teamRecordShelfDir(m.team, o.Batch)] {
+func (t *TeamRecords) warnOfFalseRecords(o wire.OrderRecord) {
+	for _, record := range t.recordsByDir[teamRecordShelfDir(t.team, o.Batch)] {
 		if record.listsOrder(o) && !record.mismatchReported {
 			record.mismatchReported = true
-			name, _ := m.signerName(record)
-			m.progress.Notef("fleet: ignoring the record that %s signed for batch %s, because it does not match the order that ran", name, o.Batch)
+			name, _ := t.signerName(record)
+			t.progress.Notef("fleet: ignoring the record that %s signed for batch %s, because it does not match the order that ran", name, o.Batch)
 		}
 	}
 }
 
 // signerName returns the name of the member who has signed a record.
-func (m *TeamRecords) signerName(of *teamRecord) (name string, removed bool) {
-	if holder, _ := m.team.KeyHolder(of.signerFingerprint); holder != nil {
+func (t *TeamRecords) signerName(of *teamRecord) (name string, removed bool) {
+	if holder, _ := t.team.KeyHolder(of.signerFingerprint); holder != nil {
 		return holder.Name, false
 	}
-	for _, former := range m.team.MemberList.FormerKeys {
+	for _, former := range t.team.MemberList.FormerKeys {
 		if former.Fingerprint == of.signerFingerprint {
 			name = former.MemberName
 		}
@@ -232,37 +232,37 @@ func (m *TeamRecords) signerName(of *teamRecord) (name string, removed bool) {
 }
 
 // DisplayRecords returns the team's records for these orders, for display. Call FillSignerAndCommand with the orders first.
-func (m *TeamRecords) DisplayRecords(orders []wire.OrderRecord) (records []wire.BatchRecord) {
+func (t *TeamRecords) DisplayRecords(orders []wire.OrderRecord) (records []wire.BatchRecord) {
 	unconfirmed := map[*teamRecord]int{}
 	for _, o := range orders {
-		if found := m.ofOrder(o); found != nil && o.State == wire.OrderDone && !m.isEvidenceSigned(o) {
+		if found := t.ofOrder(o); found != nil && o.State == wire.OrderDone && !t.isEvidenceSigned(o) {
 			unconfirmed[found]++
 		}
 	}
 
-	for _, found := range m.ofOrders(orders) {
+	for _, found := range t.ofOrders(orders) {
 		r := found.toBatchRecord()
 		r.Unconfirmed = unconfirmed[found]
-		r.SignerName, r.KeyRemoved = m.signerName(found)
+		r.SignerName, r.KeyRemoved = t.signerName(found)
 		records = append(records, r)
 	}
 	return records
 }
 
-func (m *TeamRecords) isEvidenceSigned(o wire.OrderRecord) bool {
-	key, _ := m.machineKeys.SigningKey(o.Machine) // an unknown key verifies nothing
+func (t *TeamRecords) isEvidenceSigned(o wire.OrderRecord) bool {
+	key, _ := t.machineKeys.SigningKey(o.Machine) // an unknown key verifies nothing
 	return orderformat.Result{MachineID: o.Machine, OrderID: o.ID}.EvidenceSignedBy(key, o.ResultProof)
 }
 
 // toBatchRecord converts the record for display. The caller fills in the signer's name.
-func (m *teamRecord) toBatchRecord() wire.BatchRecord {
-	return wire.BatchRecord{OrderID: m.OrderID, KeyFingerprint: m.signerFingerprint, SignedAt: wire.Time{Time: m.SubmittedAt}, Argv: m.Work.Argv,
-		OptionFlags: runFlagsOf(&m.Submission), SelectorFlags: selectorArgs(m.Filter), Scripts: scriptsOf(m.Work)}
+func (r *teamRecord) toBatchRecord() wire.BatchRecord {
+	return wire.BatchRecord{OrderID: r.OrderID, KeyFingerprint: r.signerFingerprint, SignedAt: wire.Time{Time: r.SubmittedAt}, Argv: r.Work.Argv,
+		OptionFlags: runFlagsOf(&r.Submission), SelectorFlags: selectorArgs(r.Filter), Scripts: scriptsOf(r.Work)}
 }
 
 // loadBatchesWithUploads reads the batches that have a record with an upload, and returns their IDs.
-func (m *TeamRecords) loadBatchesWithUploads(ctx context.Context) (batches []string, err error) {
-	items, err := m.shelf().List(ctx, recordsDir)
+func (t *TeamRecords) loadBatchesWithUploads(ctx context.Context) (batches []string, err error) {
+	items, err := t.shelf().List(ctx, recordsDir)
 	if err != nil {
 		return nil, err
 	}
@@ -274,9 +274,9 @@ func (m *TeamRecords) loadBatchesWithUploads(ctx context.Context) (batches []str
 		}
 	}
 
-	err = m.loadDirs(ctx, dirs)
+	err = t.loadDirs(ctx, dirs)
 	for _, dir := range dirs {
-		for _, found := range m.recordsByDir[dir] {
+		for _, found := range t.recordsByDir[dir] {
 			batches = append(batches, found.BatchID)
 		}
 	}

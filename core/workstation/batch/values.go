@@ -25,26 +25,26 @@ func (SecretInputs) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[values]") }
 
 // storeDigestsIn stores the variables' names in a record, with salted digests of their values and of standard input. A
 // retry can then check that it was given the same values.
-func (v SecretInputs) storeDigestsIn(s *Submission) {
-	if len(v.Env) == 0 && len(v.Stdin) == 0 {
+func (i SecretInputs) storeDigestsIn(s *Submission) {
+	if len(i.Env) == 0 && len(i.Stdin) == 0 {
 		return
 	}
 	s.Salt = []byte(rand.Text())
-	s.VariableNames = slices.Sorted(maps.Keys(v.Env))
-	s.VariablesDigest = orderspec.SlowDigest(s.Salt, v.encodeEnv())
-	s.InputDigest = orderspec.SlowDigest(s.Salt, v.Stdin)
+	s.VariableNames = slices.Sorted(maps.Keys(i.Env))
+	s.VariablesDigest = orderspec.SlowDigest(s.Salt, i.encodeEnv())
+	s.InputDigest = orderspec.SlowDigest(s.Salt, i.Stdin)
 }
 
 // CheckMatches returns a usage error unless these are the values of the recorded submission.
-func (v SecretInputs) CheckMatches(s *Submission) error {
+func (i SecretInputs) CheckMatches(s *Submission) error {
 	var missing, added []string
 	for _, name := range s.VariableNames {
-		if _, given := v.Env[name]; !given {
+		if _, given := i.Env[name]; !given {
 			missing = append(missing, name)
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
+	for _, name := range slices.Sorted(maps.Keys(i.Env)) {
 		if !slices.Contains(s.VariableNames, name) {
 			added = append(added, name)
 		}
@@ -56,16 +56,16 @@ func (v SecretInputs) CheckMatches(s *Submission) error {
 		problems = append(problems, "--env or --env-file must set "+strings.Join(missing, ", "))
 	case len(added) > 0:
 		problems = append(problems, "the batch did not set "+strings.Join(added, ", "))
-	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.encodeEnv()), s.VariablesDigest):
+	case !bytes.Equal(orderspec.SlowDigest(s.Salt, i.encodeEnv()), s.VariablesDigest):
 		problems = append(problems, "the values of the variables differ")
 	}
 
 	switch {
-	case len(v.Stdin) == 0 && len(s.InputDigest) > 0:
+	case len(i.Stdin) == 0 && len(s.InputDigest) > 0:
 		problems = append(problems, "-i must pass the same standard input")
-	case len(v.Stdin) > 0 && len(s.InputDigest) == 0:
+	case len(i.Stdin) > 0 && len(s.InputDigest) == 0:
 		problems = append(problems, "the batch had no standard input")
-	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.Stdin), s.InputDigest):
+	case !bytes.Equal(orderspec.SlowDigest(s.Salt, i.Stdin), s.InputDigest):
 		problems = append(problems, "standard input differs")
 	}
 
@@ -79,9 +79,9 @@ func (v SecretInputs) CheckMatches(s *Submission) error {
 }
 
 // encodeEnv returns the variables as one text. Names and values contain no zero byte.
-func (v SecretInputs) encodeEnv() (text []byte) {
-	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
-		text = fmt.Appendf(text, "%s=%s\x00", name, v.Env[name])
+func (i SecretInputs) encodeEnv() (text []byte) {
+	for _, name := range slices.Sorted(maps.Keys(i.Env)) {
+		text = fmt.Appendf(text, "%s=%s\x00", name, i.Env[name])
 	}
 	return text
 }

@@ -41,52 +41,52 @@ func (c *Collection) openIndex(id string) *index {
 }
 
 // nameOf returns a file's name in the index, which survives a rename of the machine's directory.
-func (x *index) nameOf(file string) string { return strings.TrimPrefix(file, x.Machines[x.id].Dir+"/") }
+func (i *index) nameOf(file string) string { return strings.TrimPrefix(file, i.Machines[i.id].Dir+"/") }
 
 // store writes the entries of the files that still exist.
-func (x *index) store() error {
-	if !x.isDirty {
+func (i *index) store() error {
+	if !i.isDirty {
 		return nil
 	}
 	var list []indexEntry
-	for name, e := range x.entries {
-		if x.exists(path.Join(x.Machines[x.id].Dir, name)) || x.exists(name) {
+	for name, e := range i.entries {
+		if i.exists(path.Join(i.Machines[i.id].Dir, name)) || i.exists(name) {
 			list = append(list, e)
 		}
 	}
 
 	text, _ := json.Marshal(list) // no field can fail
-	if err := x.root.MkdirAll(indexDir, 0o700); err != nil {
+	if err := i.root.MkdirAll(indexDir, 0o700); err != nil {
 		return err
 	}
-	return durable.WriteFile(x.path(path.Join(indexDir, x.id)), text, 0o600)
+	return durable.WriteFile(i.path(path.Join(indexDir, i.id)), text, 0o600)
 }
 
 // lookup returns a file's entry. Without a valid one, it has no hash, and the local time stands for the machine's.
-func (x *index) lookup(file string, info fs.FileInfo) indexEntry {
-	if e, found := x.entries[x.nameOf(file)]; found && e.Size == info.Size() && e.LocalTime == info.ModTime().UnixNano() {
+func (i *index) lookup(file string, info fs.FileInfo) indexEntry {
+	if e, found := i.entries[i.nameOf(file)]; found && e.Size == info.Size() && e.LocalTime == info.ModTime().UnixNano() {
 		return e
 	}
-	return indexEntry{wire.Exact(x.nameOf(file)), wire.FileStart{Size: info.Size()}, wire.FileTime{ModTime: info.ModTime().Unix()}, info.ModTime().UnixNano()}
+	return indexEntry{wire.Exact(i.nameOf(file)), wire.FileStart{Size: info.Size()}, wire.FileTime{ModTime: info.ModTime().Unix()}, info.ModTime().UnixNano()}
 }
 
 // content is like lookup, but reads the file if its hash is unknown.
-func (x *index) content(file string) (e indexEntry, err error) {
-	info, err := x.root.Lstat(file)
+func (i *index) content(file string) (e indexEntry, err error) {
+	info, err := i.root.Lstat(file)
 	if err != nil {
 		return e, err
 	}
-	if e = x.lookup(file, info); e.SHA256 == nil {
-		if e.FileStart, err = x.digest(file); err == nil {
-			x.put(e)
+	if e = i.lookup(file, info); e.SHA256 == nil {
+		if e.FileStart, err = i.digest(file); err == nil {
+			i.put(e)
 		}
 	}
 	return e, err
 }
 
-func (x *index) put(e indexEntry) {
-	x.entries[string(e.Name)] = e
-	x.isDirty = true
+func (i *index) put(e indexEntry) {
+	i.entries[string(e.Name)] = e
+	i.isDirty = true
 }
 
 func (c *Collection) digest(name string) (wire.FileStart, error) {
@@ -103,15 +103,15 @@ func (c *Collection) digest(name string) (wire.FileStart, error) {
 
 // finder returns a function that names a file with some content, or "". It searches the machine's files, parts and former
 // content as they are at its first call, except for those below "except". Callers verify the content that they rely on.
-func (x *index) finder(except string) func(wire.FileStart) string {
+func (i *index) finder(except string) func(wire.FileStart) string {
 	var bySize map[int64][]string
 	byHash := map[string]string{}
 	return func(want wire.FileStart) string {
 		if bySize == nil {
 			bySize = map[int64][]string{}
-			dir := x.Machines[x.id].Dir
-			for _, top := range []string{dir, path.Join(partialDir, x.id), path.Join(replacedDir, dir)} {
-				x.eachFile(top, func(name string, info fs.FileInfo) {
+			dir := i.Machines[i.id].Dir
+			for _, top := range []string{dir, path.Join(partialDir, i.id), path.Join(replacedDir, dir)} {
+				i.eachFile(top, func(name string, info fs.FileInfo) {
 					if !strings.HasPrefix(name, except+"/") {
 						bySize[info.Size()] = append(bySize[info.Size()], name)
 					}
@@ -121,7 +121,7 @@ func (x *index) finder(except string) func(wire.FileStart) string {
 		for byHash[string(want.SHA256)] == "" && len(bySize[want.Size]) > 0 {
 			name := bySize[want.Size][0]
 			bySize[want.Size] = bySize[want.Size][1:]
-			if e, err := x.content(name); err == nil {
+			if e, err := i.content(name); err == nil {
 				byHash[string(e.SHA256)] = name
 			}
 		}

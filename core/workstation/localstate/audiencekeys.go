@@ -41,30 +41,30 @@ const audienceKeyDir = "addresses"
 
 // AudienceKey returns a machine's encryption key from this workstation's own record, or else from the team's entry. The
 // Value field is empty if neither has it.
-func (s MachineKeys) AudienceKey(machine string) (a AudienceKeyRecord, err error) {
+func (k MachineKeys) AudienceKey(machine string) (a AudienceKeyRecord, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	if err := durable.ReadJSON(s.plane.filePath(audienceKeyDir, machine), &a); err != nil {
+	if err := durable.ReadJSON(k.plane.filePath(audienceKeyDir, machine), &a); err != nil {
 		return a, err
 	}
 	if a.Value != "" && a.MachineName != "" {
 		return a, nil
 	}
-	shared, err := s.plane.TeamEntries().appliedEntries()
+	shared, err := k.plane.TeamEntries().appliedEntries()
 	a.MachineName = cmp.Or(a.MachineName, shared[machine].Name)
 	a.Value = cmp.Or(a.Value, shared[machine].AudienceKey)
 	return a, err
 }
 
 // MachineName returns the name that the team or this workstation last gave a machine, or "". It does not look at links.
-func (s MachineKeys) MachineName(machine string) (string, error) {
-	entry, err := s.plane.TeamEntries().Get(machine)
-	if entry.Name != "" && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, SubjectMachineOrHost: machine}) {
+func (k MachineKeys) MachineName(machine string) (string, error) {
+	entry, err := k.plane.TeamEntries().Get(machine)
+	if entry.Name != "" && !k.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, SubjectMachineOrHost: machine}) {
 		return entry.Name, nil
 	}
 
-	own, ownErr := s.AudienceKey(machine)
+	own, ownErr := k.AudienceKey(machine)
 	if err != nil {
 		return own.MachineName, err
 	}
@@ -73,13 +73,13 @@ func (s MachineKeys) MachineName(machine string) (string, error) {
 
 // FindKnownMachine looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
 // entry. It sets only the MachineID and MachineName fields of the result.
-func (s MachineKeys) FindKnownMachine(word string) (l Link, found bool, err error) {
-	x := &s.plane.knownMachines
+func (k MachineKeys) FindKnownMachine(word string) (l Link, found bool, err error) {
+	x := &k.plane.knownMachines
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	if x.byIDOrName == nil {
-		all, err := s.listKnownMachines()
+		all, err := k.listKnownMachines()
 		if err != nil {
 			return l, false, err
 		}
@@ -100,13 +100,13 @@ type knownMachineIndex struct {
 	byIDOrName map[string][]Link // by ID and by name; nil until the records are read, and after a write
 }
 
-func (s MachineKeys) listKnownMachines() ([]Link, error) {
-	files, err := os.ReadDir(s.plane.filePath(audienceKeyDir))
+func (k MachineKeys) listKnownMachines() ([]Link, error) {
+	files, err := os.ReadDir(k.plane.filePath(audienceKeyDir))
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
 
-	shared, err := s.plane.TeamEntries().appliedEntries()
+	shared, err := k.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (s MachineKeys) listKnownMachines() ([]Link, error) {
 	slices.Sort(ids)
 	var all []Link
 	for _, id := range slices.Compact(ids) {
-		a, err := s.AudienceKey(id)
+		a, err := k.AudienceKey(id)
 		if err != nil {
 			return nil, err
 		}
@@ -133,34 +133,34 @@ func (s MachineKeys) listKnownMachines() ([]Link, error) {
 
 // SaveAudienceKey stores a machine's encryption key, and queues the change for the team. It does nothing if the record is
 // unchanged.
-func (s MachineKeys) SaveAudienceKey(machine string, a AudienceKeyRecord) error {
+func (k MachineKeys) SaveAudienceKey(machine string, a AudienceKeyRecord) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
 
-	old, err := s.AudienceKey(machine)
+	old, err := k.AudienceKey(machine)
 	if err == nil && old == a {
 		return nil
 	}
 
 	if a.Value != old.Value || a.MachineName != old.MachineName {
-		if err := s.plane.TeamChangeQueue().Queue(TeamChange{Kind: ChangeAudienceKey, SubjectMachineOrHost: machine}); err != nil {
+		if err := k.plane.TeamChangeQueue().Queue(TeamChange{Kind: ChangeAudienceKey, SubjectMachineOrHost: machine}); err != nil {
 			return err
 		}
 	}
 
-	return s.writeAudienceKey(machine, a)
+	return k.writeAudienceKey(machine, a)
 }
 
-func (s MachineKeys) writeAudienceKey(machine string, a AudienceKeyRecord) error {
-	dir, err := s.plane.ensureSubdir(audienceKeyDir)
+func (k MachineKeys) writeAudienceKey(machine string, a AudienceKeyRecord) error {
+	dir, err := k.plane.ensureSubdir(audienceKeyDir)
 	if err != nil {
 		return err
 	}
 	err = writeJSON(filepath.Join(dir, machine), a)
-	s.plane.knownMachines.mu.Lock()
-	defer s.plane.knownMachines.mu.Unlock()
-	s.plane.knownMachines.byIDOrName = nil
+	k.plane.knownMachines.mu.Lock()
+	defer k.plane.knownMachines.mu.Unlock()
+	k.plane.knownMachines.byIDOrName = nil
 	return err
 }
 
@@ -169,8 +169,8 @@ func (s MachineKeys) writeAudienceKey(machine string, a AudienceKeyRecord) error
 //
 // An agent reports no encryption key if it is too old for orders, but also if it has only just started. So an empty key
 // replaces the stored one only when the agent's version has changed.
-func (s MachineKeys) SaveReportedKeys(machine string, id wire.Identity) (AudienceKeyRecord, error) {
-	known, err := s.AudienceKey(machine)
+func (k MachineKeys) SaveReportedKeys(machine string, id wire.Identity) (AudienceKeyRecord, error) {
+	known, err := k.AudienceKey(machine)
 	if err != nil {
 		return known, err
 	}
@@ -181,36 +181,36 @@ func (s MachineKeys) SaveReportedKeys(machine string, id wire.Identity) (Audienc
 	}
 
 	if value != "" {
-		if err := s.SaveSigningKey(machine, machinekey.Public(id.SigningKey)); err != nil {
+		if err := k.SaveSigningKey(machine, machinekey.Public(id.SigningKey)); err != nil {
 			return known, err
 		}
 	}
 
-	return known, s.SaveAudienceKey(machine, known)
+	return known, k.SaveAudienceKey(machine, known)
 }
 
 // copyAudienceKeys copies the encryption keys and unused admissions from the state of another URL of the plane, without
 // overwriting existing keys. It continues after a failure and returns the first error.
-func (s MachineKeys) copyAudienceKeys(from *Plane) error {
+func (k MachineKeys) copyAudienceKeys(from *Plane) error {
 	all, err := os.ReadDir(from.filePath(audienceKeyDir))
 	if os.IsNotExist(err) {
 		return nil
 	}
 
 	for _, e := range all {
-		if !wire.IsMachineID(e.Name()) || Exists(s.plane.filePath(audienceKeyDir, e.Name())) {
+		if !wire.IsMachineID(e.Name()) || Exists(k.plane.filePath(audienceKeyDir, e.Name())) {
 			continue
 		}
 		a, rerr := from.MachineKeys().AudienceKey(e.Name())
 		if rerr == nil {
-			rerr = s.writeAudienceKey(e.Name(), a)
+			rerr = k.writeAudienceKey(e.Name(), a)
 		}
 		if err == nil {
 			err = rerr
 		}
 	}
 
-	admissionsErr := s.plane.Admissions().copyAdmissions(from)
+	admissionsErr := k.plane.Admissions().copyAdmissions(from)
 	if err != nil {
 		return err
 	}
@@ -218,8 +218,8 @@ func (s MachineKeys) copyAudienceKeys(from *Plane) error {
 }
 
 // ForgetDeletedMachines removes the links, encryption keys and unused admissions of machines that were deleted at the plane.
-func (s MachineKeys) ForgetDeletedMachines(ctx context.Context, machines ...string) error {
-	if err := s.plane.TeamChangeQueue().queueForMachines(ChangeDeleted, machines); err != nil {
+func (k MachineKeys) ForgetDeletedMachines(ctx context.Context, machines ...string) error {
+	if err := k.plane.TeamChangeQueue().queueForMachines(ChangeDeleted, machines); err != nil {
 		return err
 	}
 
@@ -228,11 +228,11 @@ func (s MachineKeys) ForgetDeletedMachines(ctx context.Context, machines ...stri
 			if !wire.IsMachineID(id) {
 				continue
 			}
-			if err := os.Remove(s.plane.filePath(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err := os.Remove(k.plane.filePath(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 		}
 	}
 
-	return s.plane.Links().Remove(ctx, machines...)
+	return k.plane.Links().Remove(ctx, machines...)
 }

@@ -6,21 +6,21 @@ import "fleet.example/fleet/core/protocol/wire"
 //
 // It does nothing if the team already has a machine with this ID. The plane assigns the ID, and a compromised plane
 // could return an existing machine's ID to get the labels signed for that machine.
-func (s TeamChangeQueue) QueueInitialLabels(machine string, labels map[string]string) error {
+func (q TeamChangeQueue) QueueInitialLabels(machine string, labels map[string]string) error {
 	if len(labels) == 0 || !wire.IsMachineID(machine) {
 		return nil
 	}
-	shared, err := s.plane.TeamEntries().appliedEntries()
+	shared, err := q.plane.TeamEntries().appliedEntries()
 	if _, known := shared[machine]; err != nil || known {
 		return err
 	}
-	return s.QueueLabels(machine, wire.LabelRequest{Set: labels})
+	return q.QueueLabels(machine, wire.LabelRequest{Set: labels})
 }
 
 // QueueLabels queues a label change for the team. The user will sign it, so the labels must come from the user and never
 // from the plane (R48).
-func (s TeamChangeQueue) QueueLabels(machine string, req wire.LabelRequest) error {
-	shared, err := s.plane.TeamEntries().appliedEntries()
+func (q TeamChangeQueue) QueueLabels(machine string, req wire.LabelRequest) error {
+	shared, err := q.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (s TeamChangeQueue) QueueLabels(machine string, req wire.LabelRequest) erro
 	var changes []TeamChange
 	note := func(key, value string, set bool) {
 		change := TeamChange{Kind: ChangeLabel, SubjectMachineOrHost: machine, NameOrLabelKey: key, Value: value, On: set}
-		if was, has := signed[key]; has != set || was != value || s.Has(change) {
+		if was, has := signed[key]; has != set || was != value || q.Has(change) {
 			changes = append(changes, change)
 		}
 	}
@@ -44,5 +44,5 @@ func (s TeamChangeQueue) QueueLabels(machine string, req wire.LabelRequest) erro
 		note(key, value, true)
 	}
 
-	return s.queueIfTeamHasChain(changes...)
+	return q.queueIfTeamHasChain(changes...)
 }

@@ -41,14 +41,14 @@ type linkIndex struct {
 	sorted []Link // by name and ID
 }
 
-func (x *linkIndex) repairAndSort() {
-	for id, l := range x.LinksByID {
+func (i *linkIndex) repairAndSort() {
+	for id, l := range i.LinksByID {
 		if l.UsesSudo() { // older versions wrongly put root@ in the destination of a sudo link
 			l.Host = strings.TrimPrefix(l.Host, "root@")
-			x.LinksByID[id] = l
+			i.LinksByID[id] = l
 		}
 	}
-	x.sorted = slices.SortedFunc(maps.Values(x.LinksByID), func(a, b Link) int {
+	i.sorted = slices.SortedFunc(maps.Values(i.LinksByID), func(a, b Link) int {
 		return cmp.Or(strings.Compare(a.MachineName, b.MachineName), strings.Compare(a.MachineID, b.MachineID))
 	})
 }

@@ -42,43 +42,43 @@ func (d Dirs) TeamRefreshTimes(v *teamdir.View) TeamRefreshTimes {
 
 // IsDue reports whether a command must ask the depot before it relies on a name. With read-only state, it could store
 // neither the answer nor a failure, so it does not ask.
-func (c TeamRefreshTimes) IsDue() bool {
-	isRecent := touchedWithin(c.successStampFile, NameCacheTTL) || touchedWithin(c.failureStampFile, nameCheckRetryDelay)
-	return !isRecent && unix.Access(filepath.Dir(c.successStampFile), unix.W_OK) == nil
+func (t TeamRefreshTimes) IsDue() bool {
+	isRecent := touchedWithin(t.successStampFile, NameCacheTTL) || touchedWithin(t.failureStampFile, nameCheckRetryDelay)
+	return !isRecent && unix.Access(filepath.Dir(t.successStampFile), unix.W_OK) == nil
 }
 
 // RecordSuccess records that this workstation has every change that the depot had at the given time.
-func (c TeamRefreshTimes) RecordSuccess(at time.Time) {
-	touch(c.successStampFile, at)
-	os.Remove(c.failureStampFile)
+func (t TeamRefreshTimes) RecordSuccess(at time.Time) {
+	touch(t.successStampFile, at)
+	os.Remove(t.failureStampFile)
 }
 
 // RecordFailure records that a command has given up on the check.
-func (c TeamRefreshTimes) RecordFailure(at time.Time) { touch(c.failureStampFile, at) }
+func (t TeamRefreshTimes) RecordFailure(at time.Time) { touch(t.failureStampFile, at) }
 
 // planeFailureStamp cannot be a machine's ID.
 const planeFailureStamp = "failed"
 
 // IsDepotDown reports whether a check has failed recently, and none has succeeded since.
-func (c TeamRefreshTimes) IsDepotDown() bool {
-	return touchedWithin(c.failureStampFile, nameCheckRetryDelay)
+func (t TeamRefreshTimes) IsDepotDown() bool {
+	return touchedWithin(t.failureStampFile, nameCheckRetryDelay)
 }
 
 // IsDueAtPlane reports whether a command must ask the plane about a machine's name if the depot does not respond.
-func (c TeamRefreshTimes) IsDueAtPlane(machineID string) bool {
-	return !touchedWithin(filepath.Join(c.planeStampDir, machineID), NameCacheTTL) &&
-		!touchedWithin(filepath.Join(c.planeStampDir, planeFailureStamp), nameCheckRetryDelay)
+func (t TeamRefreshTimes) IsDueAtPlane(machineID string) bool {
+	return !touchedWithin(filepath.Join(t.planeStampDir, machineID), NameCacheTTL) &&
+		!touchedWithin(filepath.Join(t.planeStampDir, planeFailureStamp), nameCheckRetryDelay)
 }
 
 // RecordPlaneAnswer records that the plane has not given a machine's name to another machine.
-func (c TeamRefreshTimes) RecordPlaneAnswer(machineID string, at time.Time) {
-	os.Mkdir(c.planeStampDir, 0o700)
-	touch(filepath.Join(c.planeStampDir, machineID), at)
+func (t TeamRefreshTimes) RecordPlaneAnswer(machineID string, at time.Time) {
+	os.Mkdir(t.planeStampDir, 0o700)
+	touch(filepath.Join(t.planeStampDir, machineID), at)
 }
 
 // RecordPlaneFailure records that a command has given up on the plane too.
-func (c TeamRefreshTimes) RecordPlaneFailure(at time.Time) {
-	c.RecordPlaneAnswer(planeFailureStamp, at)
+func (t TeamRefreshTimes) RecordPlaneFailure(at time.Time) {
+	t.RecordPlaneAnswer(planeFailureStamp, at)
 }
 
 func touchedWithin(path string, limit time.Duration) bool {

@@ -31,22 +31,22 @@ type Relay struct {
 const relayDir = "meetings"
 
 // Get returns the stored relayed connection to a machine, or nil. It deletes an expired record.
-func (s Relays) Get(machine string) *Relay {
+func (r Relays) Get(machine string) *Relay {
 	var m *Relay
-	if !wire.IsMachineID(machine) || durable.ReadJSON(s.plane.filePath(relayDir, machine), &m) != nil || m == nil {
+	if !wire.IsMachineID(machine) || durable.ReadJSON(r.plane.filePath(relayDir, machine), &m) != nil || m == nil {
 		return nil // a new relayed connection will overwrite a damaged record
 	}
 	if time.Now().After(m.Until) {
-		s.Remove(m)
+		r.Remove(m)
 		return nil
 	}
 	return m
 }
 
 // All returns the stored relayed connections that have not expired.
-func (s Relays) All() (all []*Relay) {
-	for _, machine := range s.plane.machineIDsInSubdir(relayDir) {
-		if m := s.Get(machine); m != nil {
+func (r Relays) All() (all []*Relay) {
+	for _, machine := range r.plane.machineIDsInSubdir(relayDir) {
+		if m := r.Get(machine); m != nil {
 			all = append(all, m)
 		}
 	}
@@ -54,21 +54,21 @@ func (s Relays) All() (all []*Relay) {
 }
 
 // Save writes a record. The caller holds Lock.
-func (s Relays) Save(m *Relay) error { return writeJSON(s.plane.filePath(relayDir, m.Machine), m) }
+func (r Relays) Save(m *Relay) error { return writeJSON(r.plane.filePath(relayDir, m.Machine), m) }
 
 // Remove removes the record of m, unless a newer connection has replaced it. It ignores errors, because a stale record
 // only costs the next command one request.
-func (s Relays) Remove(m *Relay) {
+func (r Relays) Remove(m *Relay) {
 	var stored Relay
-	if durable.ReadJSON(s.plane.filePath(relayDir, m.Machine), &stored) == nil && stored.OrderID == m.OrderID {
-		os.Remove(s.plane.filePath(relayDir, m.Machine))
+	if durable.ReadJSON(r.plane.filePath(relayDir, m.Machine), &stored) == nil && stored.OrderID == m.OrderID {
+		os.Remove(r.plane.filePath(relayDir, m.Machine))
 	}
 }
 
 // Lock lets only one command at a time request relayed connections, so that commands that start together share a
 // connection instead of each opening one.
-func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
-	dir, err := s.plane.ensureSubdir(relayDir)
+func (r Relays) Lock(ctx context.Context) (unlock func(), err error) {
+	dir, err := r.plane.ensureSubdir(relayDir)
 	if err != nil {
 		return nil, err
 	}

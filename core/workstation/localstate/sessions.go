@@ -82,59 +82,59 @@ func parseSessions(text, expires string) (all []retiredSession) {
 	return all
 }
 
-func (s Login) readSessions(name string) ([]retiredSession, error) {
-	text, err := readSessionFile(s.plane.filePath(name))
-	return parseSessions(text, s.plane.record.SessionExpires), err
+func (l Login) readSessions(name string) ([]retiredSession, error) {
+	text, err := readSessionFile(l.plane.filePath(name))
+	return parseSessions(text, l.plane.record.SessionExpires), err
 }
 
 // writeRetiredSessions replaces retiredFile. The caller holds the lock of plane.json.
-func (s Login) writeRetiredSessions(all []retiredSession) error {
+func (l Login) writeRetiredSessions(all []retiredSession) error {
 	if len(all) == 0 {
-		return durable.Remove(s.plane.filePath(retiredFile))
+		return durable.Remove(l.plane.filePath(retiredFile))
 	}
 	var b strings.Builder
 	for _, session := range all[max(0, len(all)-maxRetiredSessions):] {
 		b.WriteString(session.token.Reveal() + " " + session.expires + "\n")
 	}
-	return durable.WriteFile(s.plane.filePath(retiredFile), []byte(b.String()), 0o600)
+	return durable.WriteFile(l.plane.filePath(retiredFile), []byte(b.String()), 0o600)
 }
 
 // retireCurrentSession copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
 // the lock of plane.json.
-func (s Login) retireCurrentSession() error {
-	earlier, err := s.readSessions(retiredFile)
+func (l Login) retireCurrentSession() error {
+	earlier, err := l.readSessions(retiredFile)
 	if err != nil {
 		return err
 	}
-	current, err := s.readSessions("session")
+	current, err := l.readSessions("session")
 	if err != nil {
 		return err
 	}
-	return s.writeRetiredSessions(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
+	return l.writeRetiredSessions(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
 }
 
 // LogOutLocally logs out locally: it retires the session token and drops the relayed connections, but keeps the plane's other
 // state. Call RevokeOldSessions afterward to revoke the token at the plane.
-func (s Login) LogOutLocally(ctx context.Context) error {
-	return s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
-		if err := s.retireCurrentSession(); err != nil {
+func (l Login) LogOutLocally(ctx context.Context) error {
+	return l.plane.updateJSON(ctx, "plane.json", &l.plane.record, func() error {
+		if err := l.retireCurrentSession(); err != nil {
 			return err
 		}
-		for _, m := range s.plane.Relays().All() {
-			s.plane.Relays().Remove(m)
+		for _, m := range l.plane.Relays().All() {
+			l.plane.Relays().Remove(m)
 		}
-		return durable.Remove(s.plane.filePath("session"))
+		return durable.Remove(l.plane.filePath("session"))
 	})
 }
 
 // RevokeOldSessions revokes all of this workstation's login sessions at the plane except the current one, including those
 // stored under the plane's other URLs. After an error, calling it again continues with the remaining sessions.
-func (s Login) RevokeOldSessions(ctx context.Context, connect func(url, rootsPEM string) (*planeclient.Client, error)) error {
-	all, err := s.oldSessions()
+func (l Login) RevokeOldSessions(ctx context.Context, connect func(url, rootsPEM string) (*planeclient.Client, error)) error {
+	all, err := l.oldSessions()
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	client, err := connect(s.plane.URL(), s.plane.RootsPEM())
+	client, err := connect(l.plane.URL(), l.plane.RootsPEM())
 	if err != nil {
 		return err
 	}
@@ -150,12 +150,12 @@ func (s Login) RevokeOldSessions(ctx context.Context, connect func(url, rootsPEM
 		}
 		ended[session.token.Digest()] = true
 	}
-	err = s.plane.updateJSON(context.WithoutCancel(ctx), "plane.json", &s.plane.record, func() error {
-		left, err := s.readSessions(retiredFile)
+	err = l.plane.updateJSON(context.WithoutCancel(ctx), "plane.json", &l.plane.record, func() error {
+		left, err := l.readSessions(retiredFile)
 		if err != nil {
 			return err
 		}
-		return s.writeRetiredSessions(slices.DeleteFunc(left, func(session retiredSession) bool { return ended[session.token.Digest()] }))
+		return l.writeRetiredSessions(slices.DeleteFunc(left, func(session retiredSession) bool { return ended[session.token.Digest()] }))
 	})
 	if planeErr != nil {
 		return planeErr
@@ -164,13 +164,13 @@ func (s Login) RevokeOldSessions(ctx context.Context, connect func(url, rootsPEM
 }
 
 // oldSessions returns the stored login sessions other than the current one.
-func (s Login) oldSessions() ([]retiredSession, error) {
-	all, err := s.readSessions(retiredFile)
+func (l Login) oldSessions() ([]retiredSession, error) {
+	all, err := l.readSessions(retiredFile)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, other := range s.plane.loginsAtOtherURLs() {
+	for _, other := range l.plane.loginsAtOtherURLs() {
 		for _, name := range []string{"session", retiredFile} {
 			more, err := other.Login().readSessions(name)
 			if err != nil {
@@ -180,7 +180,7 @@ func (s Login) oldSessions() ([]retiredSession, error) {
 		}
 	}
 
-	current, err := s.readSessions("session")
+	current, err := l.readSessions("session")
 	for _, c := range current {
 		all = slices.DeleteFunc(all, func(session retiredSession) bool { return session.token.Digest() == c.token.Digest() })
 	}

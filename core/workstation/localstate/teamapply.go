@@ -53,17 +53,17 @@ func (d Dirs) AcceptedTeamMachines(v *teamdir.View) (machines []teamdir.Machine,
 
 // appliedEntries returns the team's entries by machine ID, as mergeIntoLocalState last stored them. The caller must not
 // modify the map.
-func (s TeamEntries) appliedEntries() (map[string]appliedEntry, error) {
-	s.plane.team.mu.Lock()
-	defer s.plane.team.mu.Unlock()
-	if s.plane.team.entriesByID != nil {
-		return s.plane.team.entriesByID, nil
+func (e TeamEntries) appliedEntries() (map[string]appliedEntry, error) {
+	e.plane.team.mu.Lock()
+	defer e.plane.team.mu.Unlock()
+	if e.plane.team.entriesByID != nil {
+		return e.plane.team.entriesByID, nil
 	}
 	shared := map[string]appliedEntry{}
-	if err := durable.ReadJSON(s.plane.filePath(teamSharedFile), &shared); err != nil {
+	if err := durable.ReadJSON(e.plane.filePath(teamSharedFile), &shared); err != nil {
 		return nil, err
 	}
-	s.plane.team.entriesByID = shared
+	e.plane.team.entriesByID = shared
 	return shared, nil
 }
 
@@ -75,13 +75,13 @@ type teamMerge struct {
 	entriesAfter     map[string]appliedEntry
 }
 
-func (s TeamEntries) mergeIntoLocalState(ctx context.Context, choice TeamSettings, machines []teamdir.Machine) error {
+func (e TeamEntries) mergeIntoLocalState(ctx context.Context, choice TeamSettings, machines []teamdir.Machine) error {
 	a := teamMerge{settings: choice, hasUnsavedChange: map[string]bool{}, entriesBefore: map[string]appliedEntry{}, entriesAfter: map[string]appliedEntry{}}
-	if err := durable.ReadJSON(s.plane.filePath(teamSharedFile), &a.entriesBefore); err != nil {
+	if err := durable.ReadJSON(e.plane.filePath(teamSharedFile), &a.entriesBefore); err != nil {
 		return err
 	}
 
-	changes, err := s.plane.TeamChangeQueue().All()
+	changes, err := e.plane.TeamChangeQueue().All()
 	if err != nil {
 		return err
 	}
@@ -91,31 +91,31 @@ func (s TeamEntries) mergeIntoLocalState(ctx context.Context, choice TeamSetting
 			!slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
 	}
 
-	if err := s.plane.Links().saveFormerNames(machines); err != nil {
+	if err := e.plane.Links().saveFormerNames(machines); err != nil {
 		return err
 	}
-	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.mergeLinks(links, machines) }); err != nil {
+	if err := e.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.mergeLinks(links, machines) }); err != nil {
 		return err
 	}
 
 	for _, m := range machines {
-		if err := s.updateLocalAudienceKey(m, a.entriesBefore[m.ID], a.hasUnsavedChange[m.ID]); err != nil {
+		if err := e.updateLocalAudienceKey(m, a.entriesBefore[m.ID], a.hasUnsavedChange[m.ID]); err != nil {
 			return err
 		}
-		if err := s.dropStaleSigningKey(m, a.entriesBefore[m.ID]); err != nil {
+		if err := e.dropStaleSigningKey(m, a.entriesBefore[m.ID]); err != nil {
 			return err
 		}
 	}
 
-	s.plane.team.mu.Lock()
-	defer s.plane.team.mu.Unlock()
+	e.plane.team.mu.Lock()
+	defer e.plane.team.mu.Unlock()
 
-	s.plane.team.entriesByID = nil
-	s.plane.team.idsByName = nil
-	return writeJSON(s.plane.filePath(teamSharedFile), a.entriesAfter)
+	e.plane.team.entriesByID = nil
+	e.plane.team.idsByName = nil
+	return writeJSON(e.plane.filePath(teamSharedFile), a.entriesAfter)
 }
 
-func (a *teamMerge) mergeLinks(links map[string]Link, machines []teamdir.Machine) {
+func (t *teamMerge) mergeLinks(links map[string]Link, machines []teamdir.Machine) {
 	for _, m := range machines {
 		if m.Deleted {
 			delete(links, m.ID)
@@ -123,12 +123,12 @@ func (a *teamMerge) mergeLinks(links map[string]Link, machines []teamdir.Machine
 		}
 
 		shared := appliedEntry{Name: m.Name, AudienceKey: m.AudienceKey, SigningKey: m.SigningKey, Labels: m.Labels, Link: m.Link,
-			PersonalSSHArgs: a.entriesBefore[m.ID].PersonalSSHArgs}
+			PersonalSSHArgs: t.entriesBefore[m.ID].PersonalSSHArgs}
 		shared.JoinAudienceKey = m.JoinAudienceKey
 		shared.JoinSigningKey = m.JoinSigningKey
 
-		shared.SigningKeySince = a.entriesBefore[m.ID].SigningKeySince
-		if m.SigningKey != a.entriesBefore[m.ID].SigningKey {
+		shared.SigningKeySince = t.entriesBefore[m.ID].SigningKeySince
+		if m.SigningKey != t.entriesBefore[m.ID].SigningKey {
 			shared.SigningKeySince = time.Now().Truncate(time.Millisecond)
 		}
 
@@ -136,12 +136,12 @@ func (a *teamMerge) mergeLinks(links map[string]Link, machines []teamdir.Machine
 			shared.PersonalSSHArgs = local.SSHArgs
 		}
 
-		shared.ImportedDestination = a.mergeLink(links, m, shared.PersonalSSHArgs)
-		a.entriesAfter[m.ID] = shared
+		shared.ImportedDestination = t.mergeLink(links, m, shared.PersonalSSHArgs)
+		t.entriesAfter[m.ID] = shared
 	}
 
-	for id, was := range a.entriesBefore {
-		_, stays := a.entriesAfter[id]
+	for id, was := range t.entriesBefore {
+		_, stays := t.entriesAfter[id]
 		if !stays && slices.Equal(links[id].DestinationArgs(), was.ImportedDestination) {
 			delete(links, id) // the team no longer has the machine, and the user has not edited the link
 		}
@@ -149,10 +149,10 @@ func (a *teamMerge) mergeLinks(links map[string]Link, machines []teamdir.Machine
 }
 
 // mergeLink brings one local link up to date, and returns the new value of appliedEntry.ImportedDestination.
-func (a *teamMerge) mergeLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
-	was := a.entriesBefore[m.ID]
+func (t *teamMerge) mergeLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
+	was := t.entriesBefore[m.ID]
 	local, linked := links[m.ID]
-	if a.hasUnsavedChange[m.ID] {
+	if t.hasUnsavedChange[m.ID] {
 		// A job may never be able to save its link, which must still follow a colleague's rename.
 		if linked && m.Name != "" && local.MachineName == was.Name {
 			local.MachineName = m.Name
@@ -171,14 +171,14 @@ func (a *teamMerge) mergeLink(links map[string]Link, m teamdir.Machine, personal
 		return nil
 	}
 
-	if m.Link == nil || !a.settings.isLinkApproved(m.Link) {
+	if m.Link == nil || !t.settings.isLinkApproved(m.Link) {
 		delete(links, m.ID)
 		return nil
 	}
 
 	host, flags := m.Link.Destination()
-	if len(a.settings.PersonalSSHArgs) > 0 {
-		personal = a.settings.PersonalSSHArgs
+	if len(t.settings.PersonalSSHArgs) > 0 {
+		personal = t.settings.PersonalSSHArgs
 	}
 
 	kept, _ := sshconfig.ParseFlags(personal) // fleet wrote these flags, so they parse
@@ -203,8 +203,8 @@ func (choice TeamSettings) isLinkApproved(l *teamdir.Link) bool {
 // updateLocalAudienceKey updates this workstation's own record of a machine's name and encryption key when the team's entry
 // changes, because the local record takes precedence. If there is no local record, MachineKeys.AudienceKey falls back to
 // the entry, so there is nothing to do.
-func (s TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry, unsaved bool) error {
-	path := s.plane.filePath(audienceKeyDir, m.ID)
+func (e TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry, unsaved bool) error {
+	path := e.plane.filePath(audienceKeyDir, m.ID)
 	if unsaved || !Exists(path) {
 		return nil
 	}
@@ -231,16 +231,16 @@ func (s TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry,
 		return nil
 	}
 
-	return s.plane.MachineKeys().writeAudienceKey(m.ID, changed)
+	return e.plane.MachineKeys().writeAudienceKey(m.ID, changed)
 }
 
 // dropStaleSigningKey deletes this workstation's own record of a machine's signing key when the team's entry changes, so that
 // MachineKeys.SigningKey falls back to the team's key.
-func (s TeamEntries) dropStaleSigningKey(m teamdir.Machine, was appliedEntry) error {
-	path := s.plane.filePath(signingKeyDir, m.ID)
+func (e TeamEntries) dropStaleSigningKey(m teamdir.Machine, was appliedEntry) error {
+	path := e.plane.filePath(signingKeyDir, m.ID)
 	isStillCurrent := m.SigningKey == was.SigningKey && !m.Deleted
 	if isStillCurrent || !Exists(path) ||
-		s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, SubjectMachineOrHost: m.ID}) {
+		e.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, SubjectMachineOrHost: m.ID}) {
 		return nil
 	}
 	return durable.Remove(path)

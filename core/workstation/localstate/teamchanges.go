@@ -58,12 +58,12 @@ func (c TeamChange) fileName() string {
 }
 
 // Queue queues changes to be saved to the team's directory. It does nothing if the plane has no team.
-func (s TeamChangeQueue) Queue(changes ...TeamChange) error {
-	if len(changes) == 0 || !Exists(s.plane.filePath(teamChoiceFile)) {
+func (q TeamChangeQueue) Queue(changes ...TeamChange) error {
+	if len(changes) == 0 || !Exists(q.plane.filePath(teamChoiceFile)) {
 		return nil
 	}
 
-	dir, err := s.plane.ensureSubdir(teamPendingDir)
+	dir, err := q.plane.ensureSubdir(teamPendingDir)
 	if err != nil {
 		return err
 	}
@@ -74,8 +74,8 @@ func (s TeamChangeQueue) Queue(changes ...TeamChange) error {
 		}
 	}
 
-	if s.plane.team.view != nil && s.plane.team.planeWithQueuedChanges != nil {
-		s.plane.team.planeWithQueuedChanges.Store(s.plane)
+	if q.plane.team.view != nil && q.plane.team.planeWithQueuedChanges != nil {
+		q.plane.team.planeWithQueuedChanges.Store(q.plane)
 	}
 
 	return nil
@@ -83,24 +83,24 @@ func (s TeamChangeQueue) Queue(changes ...TeamChange) error {
 
 // queueIfTeamHasChain is like Queue, but does nothing unless the team's member lists form a chain. The older format
 // cannot store these kinds of change.
-func (s TeamChangeQueue) queueIfTeamHasChain(changes ...TeamChange) error {
-	if !Exists(s.plane.filePath(teamChainedFile)) {
+func (q TeamChangeQueue) queueIfTeamHasChain(changes ...TeamChange) error {
+	if !Exists(q.plane.filePath(teamChainedFile)) {
 		return nil
 	}
-	return s.Queue(changes...)
+	return q.Queue(changes...)
 }
 
-func (s TeamChangeQueue) queueForMachines(kind string, ids []string) error {
+func (q TeamChangeQueue) queueForMachines(kind string, ids []string) error {
 	changes := make([]TeamChange, len(ids))
 	for i, id := range ids {
 		changes[i] = TeamChange{Kind: kind, SubjectMachineOrHost: id}
 	}
-	return s.Queue(changes...)
+	return q.Queue(changes...)
 }
 
 // All returns the queued changes, sorted by kind.
-func (s TeamChangeQueue) All() ([]TeamChange, error) {
-	entries, err := os.ReadDir(s.plane.filePath(teamPendingDir))
+func (q TeamChangeQueue) All() ([]TeamChange, error) {
+	entries, err := os.ReadDir(q.plane.filePath(teamPendingDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
@@ -111,7 +111,7 @@ func (s TeamChangeQueue) All() ([]TeamChange, error) {
 			continue // it is being written
 		}
 		var change TeamChange
-		if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, e.Name()), &change); err != nil {
+		if err := durable.ReadJSON(q.plane.filePath(teamPendingDir, e.Name()), &change); err != nil {
 			return nil, err
 		}
 		if change.Kind != "" { // another command may just have saved it
@@ -123,14 +123,14 @@ func (s TeamChangeQueue) All() ([]TeamChange, error) {
 }
 
 // Has reports whether a change of the same kind is queued for the same subject.
-func (s TeamChangeQueue) Has(change TeamChange) bool {
-	return Exists(s.plane.filePath(teamPendingDir, change.fileName()))
+func (q TeamChangeQueue) Has(change TeamChange) bool {
+	return Exists(q.plane.filePath(teamPendingDir, change.fileName()))
 }
 
 // Remove removes changes from the queue, after they were saved or if they are not meant for the team.
-func (s TeamChangeQueue) Remove(changes ...TeamChange) error {
+func (q TeamChangeQueue) Remove(changes ...TeamChange) error {
 	for _, change := range changes {
-		err := os.Remove(s.plane.filePath(teamPendingDir, change.fileName()))
+		err := os.Remove(q.plane.filePath(teamPendingDir, change.fileName()))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot write state: %w", err)
 		}
@@ -140,13 +140,13 @@ func (s TeamChangeQueue) Remove(changes ...TeamChange) error {
 
 // UnsharedLinksAndKeys returns a TeamChange for each link, encryption key and signing key that this workstation has and the team's
 // directory does not.
-func (s TeamChangeQueue) UnsharedLinksAndKeys() ([]TeamChange, error) {
-	shared, err := s.plane.TeamEntries().appliedEntries()
+func (q TeamChangeQueue) UnsharedLinksAndKeys() ([]TeamChange, error) {
+	shared, err := q.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return nil, err
 	}
 
-	links, err := s.plane.Links().All()
+	links, err := q.plane.Links().All()
 	if err != nil {
 		return nil, err
 	}
@@ -158,14 +158,14 @@ func (s TeamChangeQueue) UnsharedLinksAndKeys() ([]TeamChange, error) {
 		}
 	}
 
-	for _, id := range s.plane.machineIDsInSubdir(audienceKeyDir) {
+	for _, id := range q.plane.machineIDsInSubdir(audienceKeyDir) {
 		if shared[id].AudienceKey == "" {
 			changes = append(changes, TeamChange{Kind: ChangeAudienceKey, SubjectMachineOrHost: id})
 		}
 	}
 
-	for _, id := range s.plane.machineIDsInSubdir(signingKeyDir) {
-		if shared[id].SigningKey == "" && Exists(s.plane.filePath(teamChainedFile)) {
+	for _, id := range q.plane.machineIDsInSubdir(signingKeyDir) {
+		if shared[id].SigningKey == "" && Exists(q.plane.filePath(teamChainedFile)) {
 			changes = append(changes, TeamChange{Kind: ChangeKey, SubjectMachineOrHost: id})
 		}
 	}
@@ -174,6 +174,6 @@ func (s TeamChangeQueue) UnsharedLinksAndKeys() ([]TeamChange, error) {
 }
 
 // QueueName queues a machine's name for the team, after the user has set or confirmed it.
-func (s TeamChangeQueue) QueueName(machine, name string) error {
-	return s.Queue(TeamChange{Kind: ChangeName, SubjectMachineOrHost: machine, NameOrLabelKey: name})
+func (q TeamChangeQueue) QueueName(machine, name string) error {
+	return q.Queue(TeamChange{Kind: ChangeName, SubjectMachineOrHost: machine, NameOrLabelKey: name})
 }

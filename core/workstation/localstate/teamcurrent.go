@@ -23,11 +23,11 @@ var PullStep = remedy.Fix(phrase.GitPullHint)
 // CheckNoListWithheld returns an error if the depot seems to be withholding a member list, because one of the team's
 // machines reports a newer list than this workstation received. The missing list may remove a member, so the caller
 // must then not sign a release version or a colleague's work. It does nothing for a team that uses git.
-func (s MemberLists) CheckNoListWithheld(ctx context.Context, client *planeclient.Client) error {
-	if !s.plane.Membership().SyncsThroughDepot() {
+func (l MemberLists) CheckNoListWithheld(ctx context.Context, client *planeclient.Client) error {
+	if !l.plane.Membership().SyncsThroughDepot() {
 		return nil
 	}
-	return s.CheckNoNewerListInTeam(ctx, client, nil)
+	return l.CheckNoNewerListInTeam(ctx, client, nil)
 }
 
 // CheckNoNewerList returns an error if the built-in depot or one of the machines has a member list that this workstation is
@@ -35,13 +35,13 @@ func (s MemberLists) CheckNoListWithheld(ctx context.Context, client *planeclien
 // anything for the team (R46).
 //
 // If the depot or the plane is unreachable, that part of the check is skipped. client and d can be nil.
-func (s MemberLists) CheckNoNewerList(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
-	inForce, err := s.InForce()
+func (l MemberLists) CheckNoNewerList(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
+	inForce, err := l.InForce()
 	if inForce == nil {
 		return err
 	}
 
-	v := s.plane.Team()
+	v := l.plane.Team()
 	var atDepot depot.TeamState
 	var asking sync.WaitGroup
 	if builtIn, is := d.BuiltIn(); is {
@@ -53,14 +53,14 @@ func (s MemberLists) CheckNoNewerList(ctx context.Context, client *planeclient.C
 		reports, _ = client.SignersWithNewerList(ctx, machines, v.MemberList.SequenceNumber)
 	}
 	asking.Wait()
-	if s.isUnknownListDigest(inForce, atDepot.ListDigest) {
-		return s.newerListError("the depot")
+	if l.isUnknownListDigest(inForce, atDepot.ListDigest) {
+		return l.newerListError("the depot")
 	}
 
 	for _, id := range machines {
-		if s.MachineHasUnknownList(inForce, id, reports[id]) && reports[id].TeamReport.ListNumber > v.MemberList.SequenceNumber {
-			entry, _ := s.plane.TeamEntries().Get(id) // MachineHasUnknownList has read it
-			f := s.newerListError(cmp.Or(entry.Name, id))
+		if l.MachineHasUnknownList(inForce, id, reports[id]) && reports[id].TeamReport.ListNumber > v.MemberList.SequenceNumber {
+			entry, _ := l.plane.TeamEntries().Get(id) // MachineHasUnknownList has read it
+			f := l.newerListError(cmp.Or(entry.Name, id))
 			return f.AddSteps(remedy.Remove("if the machine forged the list, run", "delete", id).
 				Destroying("the machine's labels, waiting orders and access"))
 		}
@@ -71,21 +71,21 @@ func (s MemberLists) CheckNoNewerList(ctx context.Context, client *planeclient.C
 
 // MachineHasUnknownList reports whether one of the team's machines has signed a report naming a member list that this workstation
 // does not have. That list may be newer, or on another branch.
-func (s MemberLists) MachineHasUnknownList(inForce *teamlist.Membership, machine string, report wire.MachineSigners) bool {
-	v := s.plane.Team()
+func (l MemberLists) MachineHasUnknownList(inForce *teamlist.Membership, machine string, report wire.MachineSigners) bool {
+	v := l.plane.Team()
 	onMachine := report.TeamReport
-	if onMachine == nil || onMachine.TeamIdentity != string(v.Chain.IdentityDigest) || !s.isUnknownListDigest(inForce, onMachine.MemberListDigest) {
+	if onMachine == nil || onMachine.TeamIdentity != string(v.Chain.IdentityDigest) || !l.isUnknownListDigest(inForce, onMachine.MemberListDigest) {
 		return false
 	}
-	entry, _ := s.plane.TeamEntries().Get(machine)
+	entry, _ := l.plane.TeamEntries().Get(machine)
 	if teamdir.IsQuarantined(entry.Labels) { // a thief's machine could stop the team from signing anything
 		return false
 	}
-	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, SubjectMachineOrHost: machine})
+	return entry.ID != "" && l.isReportSigned(machine, report) && !l.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, SubjectMachineOrHost: machine})
 }
 
-func (s MemberLists) isUnknownListDigest(inForce *teamlist.Membership, digest string) bool {
-	chain := s.plane.Team().Chain
+func (l MemberLists) isUnknownListDigest(inForce *teamlist.Membership, digest string) bool {
+	chain := l.plane.Team().Chain
 	list := teamlist.Digest(digest)
 	isSide := slices.ContainsFunc(chain.OtherForkSides, func(s teamdir.ForkBranch) bool { return s.HeadListPin == list })
 	if !list.Valid() || isSide {
@@ -95,29 +95,29 @@ func (s MemberLists) isUnknownListDigest(inForce *teamlist.Membership, digest st
 }
 
 // CheckNoNewerListInTeam is CheckNoNewerList for all machines of the team.
-func (s MemberLists) CheckNoNewerListInTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
-	shared, err := s.plane.TeamEntries().appliedEntries()
+func (l MemberLists) CheckNoNewerListInTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
+	shared, err := l.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return err
 	}
-	return s.CheckNoNewerList(ctx, client, d, slices.Sorted(maps.Keys(shared)))
+	return l.CheckNoNewerList(ctx, client, d, slices.Sorted(maps.Keys(shared)))
 }
 
 // isReportSigned reports whether the report carries a valid signature from the machine. It is false if the machine's
 // signing key is unknown, because the plane could then have forged the report.
-func (s MemberLists) isReportSigned(machine string, report wire.MachineSigners) bool {
-	key, err := s.plane.MachineKeys().SigningKey(machine)
-	return err == nil && key != "" && s.TeamReportUnlessForged(machine, report) != nil
+func (l MemberLists) isReportSigned(machine string, report wire.MachineSigners) bool {
+	key, err := l.plane.MachineKeys().SigningKey(machine)
+	return err == nil && key != "" && l.TeamReportUnlessForged(machine, report) != nil
 }
 
-func (s MemberLists) newerListError(party string) *fault.Error {
+func (l MemberLists) newerListError(party string) *fault.Error {
 	ifLost := []remedy.Step{
 		remedy.Fix("if the list was lost in a restore, an administrator must run", "login", "--invite-file", "fleet.invite"),
 		remedy.Fix("otherwise, to fetch the list (without the new team key that a removal creates)", "team", "merge"),
 		remedy.Inspect("--take-over replaces only the other branch of a fork, never a newer version of your member list"),
 	}
 
-	if s.plane.Membership().SyncsThroughDepot() {
+	if l.plane.Membership().SyncsThroughDepot() {
 		return fault.New(fault.Refused, "team_list_older",
 			"%s has a member list that this workstation has not received from the depot, so fleet will not sign or encrypt anything for the team", party).
 			WithSteps(remedy.Fix("to upload it", "team", "status").PerformedBy("the administrator who changed the member list")).AddSteps(ifLost...)
@@ -133,15 +133,15 @@ func (s MemberLists) newerListError(party string) *fault.Error {
 // date.
 //
 // builtIn is nil if the team has no built-in depot, and client is nil without a login. If the depot is down, nothing is known.
-func (s MemberLists) CheckNoSignerRevoked(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {
-	inForce, err := s.InForce()
-	if inForce == nil || s.plane.Membership().SyncsThroughDepot() {
+func (l MemberLists) CheckNoSignerRevoked(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {
+	inForce, err := l.InForce()
+	if inForce == nil || l.plane.Membership().SyncsThroughDepot() {
 		return err
 	}
 
-	v := s.plane.Team()
+	v := l.plane.Team()
 	if builtIn != nil {
-		if state, err := builtIn.TeamState(ctx, v.MemberList.TeamID); err != nil || !s.isUnknownListDigest(inForce, state.ListDigest) {
+		if state, err := builtIn.TeamState(ctx, v.MemberList.TeamID); err != nil || !l.isUnknownListDigest(inForce, state.ListDigest) {
 			return nil
 		}
 		former, _ := builtIn.FormerKeyFingerprints(ctx, v.MemberList.TeamID)
@@ -152,7 +152,7 @@ func (s MemberLists) CheckNoSignerRevoked(ctx context.Context, client *planeclie
 		}
 	}
 
-	shared, err := s.plane.TeamEntries().appliedEntries()
+	shared, err := l.plane.TeamEntries().appliedEntries()
 	if err != nil || client == nil || len(shared) == 0 {
 		return err
 	}
@@ -160,7 +160,7 @@ func (s MemberLists) CheckNoSignerRevoked(ctx context.Context, client *planeclie
 	// The depot does not name restricted keys, or removed keys that its own file of signers still accepts.
 	reports, _ := client.SignersWithNewerList(ctx, slices.Sorted(maps.Keys(shared)), v.MemberList.SequenceNumber)
 	for id, report := range reports {
-		if report.Incomplete || !s.MachineHasUnknownList(inForce, id, report) || report.TeamReport.ListNumber <= v.MemberList.SequenceNumber {
+		if report.Incomplete || !l.MachineHasUnknownList(inForce, id, report) || report.TeamReport.ListNumber <= v.MemberList.SequenceNumber {
 			continue
 		}
 		for _, key := range inForce.Signers() {

@@ -26,8 +26,8 @@ type TeamEntry struct {
 }
 
 // All returns the team's machines in no particular order.
-func (s TeamEntries) All() ([]TeamEntry, error) {
-	shared, err := s.appliedEntries()
+func (e TeamEntries) All() ([]TeamEntry, error) {
+	shared, err := e.appliedEntries()
 	entries := make([]TeamEntry, 0, len(shared))
 	for id, m := range shared {
 		entries = append(entries, TeamEntry{id, m.Name, m.Labels})
@@ -36,8 +36,8 @@ func (s TeamEntries) All() ([]TeamEntry, error) {
 }
 
 // Get returns one machine of the team. It is empty if the team does not have the machine.
-func (s TeamEntries) Get(machine string) (TeamEntry, error) {
-	shared, err := s.appliedEntries()
+func (e TeamEntries) Get(machine string) (TeamEntry, error) {
+	shared, err := e.appliedEntries()
 	m, has := shared[machine]
 	if !has {
 		return TeamEntry{}, err
@@ -78,8 +78,8 @@ func (e TeamEntry) LabelsForPlane() map[string]string {
 const CodeNameTaken = wire.CodeNameTaken
 
 // CheckNameIsFree returns an error if the team has another machine with this name.
-func (s TeamEntries) CheckNameIsFree(machine, name string) error {
-	holders, err := s.IDsWithName(name)
+func (e TeamEntries) CheckNameIsFree(machine, name string) error {
+	holders, err := e.IDsWithName(name)
 	for _, id := range holders {
 		if id != machine {
 			return fault.New(fault.Refused, CodeNameTaken, "machine %s in the team is already named %s", id, name).
@@ -92,25 +92,25 @@ func (s TeamEntries) CheckNameIsFree(machine, name string) error {
 
 // IDsWithName returns the IDs of the team's machines that have this name. It skips a machine that this workstation is
 // renaming or deleting.
-func (s TeamEntries) IDsWithName(name string) (ids []string, _ error) {
-	shared, err := s.appliedEntries()
+func (e TeamEntries) IDsWithName(name string) (ids []string, _ error) {
+	shared, err := e.appliedEntries()
 	if err != nil {
 		return nil, err
 	}
 
-	s.plane.team.mu.Lock()
-	defer s.plane.team.mu.Unlock()
+	e.plane.team.mu.Lock()
+	defer e.plane.team.mu.Unlock()
 
-	if s.plane.team.idsByName == nil {
-		s.plane.team.idsByName = map[string][]string{}
+	if e.plane.team.idsByName == nil {
+		e.plane.team.idsByName = map[string][]string{}
 		for id, m := range shared {
-			s.plane.team.idsByName[m.Name] = append(s.plane.team.idsByName[m.Name], id)
+			e.plane.team.idsByName[m.Name] = append(e.plane.team.idsByName[m.Name], id)
 		}
 	}
 
-	for _, id := range s.plane.team.idsByName[name] {
-		isRenamed := s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, SubjectMachineOrHost: id})
-		if !isRenamed && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, SubjectMachineOrHost: id}) {
+	for _, id := range e.plane.team.idsByName[name] {
+		isRenamed := e.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, SubjectMachineOrHost: id})
+		if !isRenamed && !e.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, SubjectMachineOrHost: id}) {
 			ids = append(ids, id)
 		}
 	}
@@ -120,8 +120,8 @@ func (s TeamEntries) IDsWithName(name string) (ids []string, _ error) {
 
 // SignedLabels returns the labels in the team's entries, by machine ID. It omits the machines that have none. The caller
 // must not change the labels.
-func (s TeamEntries) SignedLabels() (map[string]map[string]string, error) {
-	shared, err := s.appliedEntries()
+func (e TeamEntries) SignedLabels() (map[string]map[string]string, error) {
+	shared, err := e.appliedEntries()
 	labels := map[string]map[string]string{}
 	for id, m := range shared {
 		if given := (TeamEntry{Labels: m.Labels}).LabelsForPlane(); len(given) > 0 {

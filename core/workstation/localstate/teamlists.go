@@ -33,8 +33,8 @@ const maxListsFileSize = 256 << 20 // bytes
 //
 // The result can be older than Team().List: if the newest list only granted rights and was reverted in git, it is not
 // sent.
-func (s MemberLists) InForce() (*teamlist.Membership, error) {
-	v := s.plane.Team()
+func (l MemberLists) InForce() (*teamlist.Membership, error) {
+	v := l.plane.Team()
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
@@ -42,50 +42,50 @@ func (s MemberLists) InForce() (*teamlist.Membership, error) {
 		return nil, ForkedOrBehindError(v)
 	}
 
-	s.plane.team.mu.Lock()
-	defer s.plane.team.mu.Unlock()
+	l.plane.team.mu.Lock()
+	defer l.plane.team.mu.Unlock()
 
-	if s.plane.team.memberListsInForce != nil {
-		return s.plane.team.memberListsInForce, nil
+	if l.plane.team.memberListsInForce != nil {
+		return l.plane.team.memberListsInForce, nil
 	}
 
-	file := filepath.Join(s.plane.team.stateDir, TeamListsFile)
+	file := filepath.Join(l.plane.team.stateDir, TeamListsFile)
 	text, err := durable.ReadPrivate(file, maxListsFileSize)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 
-	if s.plane.team.memberListsInForce, err = teamlist.LoadMembership(text); err != nil {
+	if l.plane.team.memberListsInForce, err = teamlist.LoadMembership(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
 
-	return s.plane.team.memberListsInForce, nil
+	return l.plane.team.memberListsInForce, nil
 }
 
 // DeliverableToMachines is like InForce, but omits new grants that have not been uploaded to the depot yet (see
 // teamdir.Outbox.ListsSafeForMachines). Use it for anything that is sent to machines.
-func (s MemberLists) DeliverableToMachines() (*teamlist.Membership, error) {
-	inForce, err := s.InForce()
-	if err != nil || !s.plane.Team().Mode().InDepot() {
+func (l MemberLists) DeliverableToMachines() (*teamlist.Membership, error) {
+	inForce, err := l.InForce()
+	if err != nil || !l.plane.Team().Mode().InDepot() {
 		return inForce, err
 	}
-	return teamdir.Outbox(filepath.Join(s.plane.team.stateDir, TeamOutboxDir)).ListsSafeForMachines(inForce), nil
+	return teamdir.Outbox(filepath.Join(l.plane.team.stateDir, TeamOutboxDir)).ListsSafeForMachines(inForce), nil
 }
 
 // FlatListForNewMachine returns the complete member list for a machine or depot that may not have any yet. It returns nil if the
 // plane has no team.
-func (s MemberLists) FlatListForNewMachine() (*signerfile.TeamList, error) {
-	inForce, err := s.DeliverableToMachines()
-	if err != nil || s.plane.Team() == nil {
+func (l MemberLists) FlatListForNewMachine() (*signerfile.TeamList, error) {
+	inForce, err := l.DeliverableToMachines()
+	if err != nil || l.plane.Team() == nil {
 		return nil, err
 	}
-	return new(s.Flatten(inForce)), nil
+	return new(l.Flatten(inForce)), nil
 }
 
 // Flatten converts the result of InForce or DeliverableToMachines to the form that is sent to machines. The plane must have a
 // team.
-func (s MemberLists) Flatten(inForce *teamlist.Membership) signerfile.TeamList {
-	v := s.plane.Team()
+func (l MemberLists) Flatten(inForce *teamlist.Membership) signerfile.TeamList {
+	v := l.plane.Team()
 	if inForce == nil {
 		return teamdir.FlatListForMachines(v)
 	}

@@ -8,11 +8,11 @@ import (
 // TeamReportUnlessForged returns the part of a machine's report that says which member list it has. It returns nil if that part is
 // missing or its signature is invalid (R49). If this workstation does not know the machine's signing key yet, it
 // returns the part unverified.
-func (s MemberLists) TeamReportUnlessForged(machine string, report wire.MachineSigners) *wire.TeamReport {
+func (l MemberLists) TeamReportUnlessForged(machine string, report wire.MachineSigners) *wire.TeamReport {
 	if report.TeamReport == nil {
 		return nil
 	}
-	key, err := s.plane.MachineKeys().SigningKey(machine)
+	key, err := l.plane.MachineKeys().SigningKey(machine)
 	if err != nil {
 		return nil
 	}

@@ -30,16 +30,16 @@ func (*gateRotator) prepareAbort(context.Context, fetchRotation, *wire.RotationR
 
 func (*gateRotator) updateLocalTrust(context.Context, wire.MaterialRotation) error { return nil }
 
-func (m *gateRotator) onPoll(ctx context.Context, r wire.MaterialRotation) {
+func (g *gateRotator) onPoll(ctx context.Context, r wire.MaterialRotation) {
 	waitsForMachines := r.Step == wire.StepRoll || r.Step == wire.StepProve
-	maySkip := m.shouldSkip != nil && !m.planeRefusedSkip && !r.Drill
+	maySkip := g.shouldSkip != nil && !g.planeRefusedSkip && !r.Drill
 	if !maySkip || !waitsForMachines {
 		return
 	}
 
 	request := wire.RotationRequest{Action: wire.RotationLeave}
 	for _, s := range blockingStragglers(r.Stragglers) {
-		if m.shouldSkip(s) {
+		if g.shouldSkip(s) {
 			request.LeaveBehind = append(request.LeaveBehind, s.Machine)
 		}
 	}
@@ -49,9 +49,9 @@ func (m *gateRotator) onPoll(ctx context.Context, r wire.MaterialRotation) {
 	}
 
 	// Stop asking only if the plane refuses. After any other failure, the next call tries again.
-	if _, err := m.client.UpdateRotation(ctx, r.Kind, request); err != nil && fault.Of(err).ExitStatus == fault.Refused {
-		m.planeRefusedSkip = true
-		m.warnings.Notef("fleet: warning: cannot skip the offline machines: %s", err)
+	if _, err := g.client.UpdateRotation(ctx, r.Kind, request); err != nil && fault.Of(err).ExitStatus == fault.Refused {
+		g.planeRefusedSkip = true
+		g.warnings.Notef("fleet: warning: cannot skip the offline machines: %s", err)
 	}
 }
 

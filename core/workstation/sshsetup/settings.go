@@ -42,7 +42,7 @@ type Settings struct {
 }
 
 // Exist reports whether the settings were read from a file, or have a launcher.
-func (t Settings) Exist() bool { return t.launcher != "" }
+func (s Settings) Exist() bool { return s.launcher != "" }
 
 // Read returns the zero value if the file is missing.
 func (s Setup) Read() (t Settings) {
@@ -77,11 +77,11 @@ func (s Setup) readParts() (settings, hosts string) {
 }
 
 // TieTo makes the names lead to a plane.
-func (t *Settings) TieTo(plane string) {
-	if t.Plane != "" && t.Plane != plane {
-		t.names = nil
+func (s *Settings) TieTo(plane string) {
+	if s.Plane != "" && s.Plane != plane {
+		s.names = nil
 	}
-	t.Plane = plane
+	s.Plane = plane
 }
 
 // Write stores the settings.

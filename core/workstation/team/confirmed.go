@@ -39,24 +39,24 @@ func listContainsRemoval(inForce *teamlist.Membership, digest string, former tea
 }
 
 // removalStatus returns the machines that still accept a removed key, or have not proved that they dropped it.
-func (c signerAudit) removalStatus(former teamlist.FormerKey) LingeringKey {
+func (a signerAudit) removalStatus(former teamlist.FormerKey) LingeringKey {
 	key := LingeringKey{Person: former.MemberName, Fingerprint: former.Fingerprint, StillAcceptedBy: []string{}, MaybeAcceptedBy: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
-	rights := sync.OnceValue(func() []wire.Signer { return c.pastRights(former.Fingerprint) })
-	for id, name := range c.machineNamesByID {
-		report := c.reportsByMachine[id]
-		isTrustworthy := c.isReliableReport(report)
-		hasRemoval := isTrustworthy && listContainsRemoval(c.listsInForce, report.TeamReport.MemberListDigest, former)
+	rights := sync.OnceValue(func() []wire.Signer { return a.pastRights(former.Fingerprint) })
+	for id, name := range a.machineNamesByID {
+		report := a.reportsByMachine[id]
+		isTrustworthy := a.isReliableReport(report)
+		hasRemoval := isTrustworthy && listContainsRemoval(a.listsInForce, report.TeamReport.MemberListDigest, former)
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.StillAcceptedBy = append(key.StillAcceptedBy, name)
 		case !isTrustworthy: // the report may omit the key
 			key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 		case !hasRemoval: // an earlier list could still give the machine the key
-			if !neverHadAccess(rights(), c.audienceKeysOfLagging[id], report) {
+			if !neverHadAccess(rights(), a.audienceKeysOfLagging[id], report) {
 				key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 			}
-		case slices.Contains(c.listsInForce.CurrentList.KeptOutsideKeys, former.Fingerprint): // an administrator lets it stay in authorized_keys
+		case slices.Contains(a.listsInForce.CurrentList.KeptOutsideKeys, former.Fingerprint): // an administrator lets it stay in authorized_keys
 		case slices.Contains(report.TeamReport.FormerKeysWithLogins, former.Fingerprint):
 			key.MachinesWithSSHLogins = append(key.MachinesWithSSHLogins, name)
 		}
@@ -69,8 +69,8 @@ func (c signerAudit) removalStatus(former teamlist.FormerKey) LingeringKey {
 }
 
 // pastRights returns a key's rights in every member list that ever contained it.
-func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
-	for _, list := range c.listsInForce.Lists() {
+func (a signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
+	for _, list := range a.listsInForce.Lists() {
 		if key, found := teamlist.FindKey(list.Keys(), fingerprint); found {
 			rights = append(rights, key.Signer)
 		}
@@ -80,11 +80,11 @@ func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
 
 // isReliableReport reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
-func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
-	if c.listsInForce == nil || report.Incomplete || report.TeamReport == nil {
+func (a signerAudit) isReliableReport(report wire.MachineSigners) bool {
+	if a.listsInForce == nil || report.Incomplete || report.TeamReport == nil {
 		return false
 	}
-	return c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(report.TeamReport.MemberListDigest))
+	return a.listsInForce.IsCurrentOrAncestor(teamlist.Digest(report.TeamReport.MemberListDigest))
 }
 
 // neverHadAccess reports whether a removed key never had access to a machine, for example because --on excluded that
@@ -107,15 +107,15 @@ func neverHadAccess(rights []wire.Signer, address string, report wire.MachineSig
 
 // unexplainedKeys returns the machines' signers that the member list does not account for. A removed member may have added
 // them to keep access. It returns nothing if the team has never removed a key.
-func (c signerAudit) unexplainedKeys() (keys []UnexplainedSigner) {
-	if c.listsInForce == nil || len(c.listsInForce.CurrentList.FormerKeys) == 0 {
+func (a signerAudit) unexplainedKeys() (keys []UnexplainedSigner) {
+	if a.listsInForce == nil || len(a.listsInForce.CurrentList.FormerKeys) == 0 {
 		return nil
 	}
 
 	machines := map[string][]string{}
-	for id, name := range c.machineNamesByID {
-		for _, s := range c.reportsByMachine[id].Signers {
-			if !c.listAccountsFor(s) {
+	for id, name := range a.machineNamesByID {
+		for _, s := range a.reportsByMachine[id].Signers {
+			if !a.listAccountsFor(s) {
 				machines[s.Fingerprint] = append(machines[s.Fingerprint], name)
 			}
 		}
@@ -130,9 +130,9 @@ func (c signerAudit) unexplainedKeys() (keys []UnexplainedSigner) {
 }
 
 // listAccountsFor reports whether the member list accounts for one of a machine's signers.
-func (c signerAudit) listAccountsFor(signer wire.ReportedSigner) bool {
-	head := c.listsInForce.CurrentList
-	key, isListed := teamlist.FindKey(c.listsInForce.Keys, signer.Fingerprint)
+func (a signerAudit) listAccountsFor(signer wire.ReportedSigner) bool {
+	head := a.listsInForce.CurrentList
+	key, isListed := teamlist.FindKey(a.listsInForce.Keys, signer.Fingerprint)
 	switch {
 	case head.IsFormerKey(signer.Fingerprint): // removalStatus already reports removed keys
 		return true
@@ -143,10 +143,10 @@ func (c signerAudit) listAccountsFor(signer wire.ReportedSigner) bool {
 }
 
 // machinesWithUnknownList returns the machines that report a member list that this workstation does not know.
-func (c signerAudit) machinesWithUnknownList() (machines []string) {
-	for id, name := range c.machineNamesByID {
-		if team := c.reportsByMachine[id].TeamReport; team != nil && c.listsInForce != nil &&
-			!c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(team.MemberListDigest)) {
+func (a signerAudit) machinesWithUnknownList() (machines []string) {
+	for id, name := range a.machineNamesByID {
+		if team := a.reportsByMachine[id].TeamReport; team != nil && a.listsInForce != nil &&
+			!a.listsInForce.IsCurrentOrAncestor(teamlist.Digest(team.MemberListDigest)) {
 			machines = append(machines, name)
 		}
 	}

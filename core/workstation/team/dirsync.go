@@ -318,40 +318,40 @@ func (m *mirror) sendMissingLists(ctx context.Context, editor *Editor) error {
 
 // addAndShareKeys encrypts the team's private keys for the member workstations that do not have them yet. "further" holds
 // keys that this workstation just obtained from an invitation or a key backup.
-func (t *Editor) addAndShareKeys(ctx context.Context, further []*depot.AgeKey) error {
+func (e *Editor) addAndShareKeys(ctx context.Context, further []*depot.AgeKey) error {
 	for _, private := range further {
-		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.AgeKey) bool { return known.PublicKey() == private.PublicKey() }) {
-			t.TeamKeys = append(t.TeamKeys, private)
+		if !slices.ContainsFunc(e.TeamKeys, func(known *depot.AgeKey) bool { return known.PublicKey() == private.PublicKey() }) {
+			e.TeamKeys = append(e.TeamKeys, private)
 		}
 	}
-	sealed, err := t.ShareTeamKeys(false)
+	sealed, err := e.ShareTeamKeys(false)
 	if sealed == 0 {
 		return err
 	}
-	return t.rereadAfterWrite(ctx, err)
+	return e.rereadAfterWrite(ctx, err)
 }
 
 // mergeRacedList merges this workstation's new member list with one that a colleague uploaded first. Machines may already
 // have either list, and accept only its descendants, so the merged list names both as parents.
-func (t *Editor) mergeRacedList(ctx context.Context, race *teamdir.ConcurrentListEdit) error {
-	colleague := t.Accepted.View.SignerName(race.Theirs.SignerFingerprint)
+func (e *Editor) mergeRacedList(ctx context.Context, race *teamdir.ConcurrentListEdit) error {
+	colleague := e.Accepted.View.SignerName(race.Theirs.SignerFingerprint)
 	if len(race.ContestedMembers) > 0 {
 		return fault.New(fault.Refused, CodeForked, "%s changed the member list at the same time, and both changes affect %s",
 			colleague, strings.Join(race.ContestedMembers, ", ")).
 			WithSteps(remedy.Fix("to review and merge both changes, run", "team", "merge"))
 	}
 
-	if err := t.loadSigningMember(); err != nil {
+	if err := e.loadSigningMember(); err != nil {
 		return err
 	}
 
-	replaced, err := t.Writer.WriteMergedList([]*teamlist.SignedList{race.Ours, race.Theirs}, race.MergedRoster)
+	replaced, err := e.Writer.WriteMergedList([]*teamlist.SignedList{race.Ours, race.Theirs}, race.MergedRoster)
 	if err != nil {
 		return wrapListError(err)
 	}
 
-	t.deps.Notef("fleet: %s changed the member list at the same time; the next list merges both changes", colleague)
-	return t.acceptWrittenList(ctx, replaced)
+	e.deps.Notef("fleet: %s changed the member list at the same time; the next list merges both changes", colleague)
+	return e.acceptWrittenList(ctx, replaced)
 }
 
 // CodeForked means that the member list has forked, and a user must merge the branches.

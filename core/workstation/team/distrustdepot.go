@@ -42,9 +42,9 @@ type depotChoice struct {
 	oldestStateAt time.Time
 }
 
-func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
-	state, stateErr := t.deps.Dirs.TeamStateDir(t.Accepted.View.MemberList.TeamID)
-	own, ownErr := t.deps.Dirs.SavedDepotLocation()
+func (e *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
+	state, stateErr := e.deps.Dirs.TeamStateDir(e.Accepted.View.MemberList.TeamID)
+	own, ownErr := e.deps.Dirs.SavedDepotLocation()
 	if stateErr != nil {
 		return choice, stateErr
 	}
@@ -52,13 +52,13 @@ func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
 		return choice, ownErr
 	}
 
-	facts := depotFacts{current: depotOf(&t.Accepted.View)}
+	facts := depotFacts{current: depotOf(&e.Accepted.View)}
 	joinedFile := filepath.Join(state, joinedDepotFile)
 	_ = durable.ReadJSON(joinedFile, &facts.atJoin) // a damaged file must not stop a removal
-	if own != nil && !t.mayBelongToOtherPlane(*own) {
+	if own != nil && !e.mayBelongToOtherPlane(*own) {
 		facts.userChoice = *own
 	} else if !localstate.Exists(joinedFile) { // this workstation joined with an older fleet, which did not write the file
-		facts.atJoin, choice.oldestStateAt = t.oldestRememberedDepot(state)
+		facts.atJoin, choice.oldestStateAt = e.oldestRememberedDepot(state)
 	}
 
 	choice.before = facts.current
@@ -68,8 +68,8 @@ func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
 
 // mayBelongToOtherPlane reports whether the depot that the user chose may be meant for a different plane. A workstation stores
 // only one depot choice, however many planes it uses.
-func (t *Editor) mayBelongToOtherPlane(own depot.Location) bool {
-	return own != depotOf(&t.Accepted.View) && len(t.deps.Dirs.KnownPlanes()) > 1
+func (e *Editor) mayBelongToOtherPlane(own depot.Location) bool {
+	return own != depotOf(&e.Accepted.View) && len(e.deps.Dirs.KnownPlanes()) > 1
 }
 
 func depotOf(v *teamdir.View) depot.Location {
@@ -81,8 +81,8 @@ func depotOf(v *teamdir.View) depot.Location {
 
 // oldestRememberedDepot returns the team's depot in the oldest state that this workstation remembers (see teamdir.AcceptanceLog),
 // and the time of that state. It returns zero values if that history is unusable.
-func (t *Editor) oldestRememberedDepot(state string) (none depot.Location, since time.Time) {
-	arrivals, err := loadOrStartAcceptanceLog(state, t.Accepted)
+func (e *Editor) oldestRememberedDepot(state string) (none depot.Location, since time.Time) {
+	arrivals, err := loadOrStartAcceptanceLog(state, e.Accepted)
 	if err != nil {
 		return none, since
 	}
@@ -92,7 +92,7 @@ func (t *Editor) oldestRememberedDepot(state string) (none depot.Location, since
 		return none, since
 	}
 
-	earliest, err := AcceptedStateAt(t.deps.Dirs, &t.Accepted.View, arrivals.RecordedSince)
+	earliest, err := AcceptedStateAt(e.deps.Dirs, &e.Accepted.View, arrivals.RecordedSince)
 	if err != nil {
 		return none, since
 	}

@@ -100,8 +100,8 @@ func OpenEditor(ctx context.Context, deps Deps) (*Editor, error) {
 
 // checkListUnambiguous returns an error if it is unclear which member list is current: the directory is missing the list that
 // this workstation accepted, or a fork leaves access in doubt.
-func (t *Editor) checkListUnambiguous() error {
-	v := &t.Accepted.View
+func (e *Editor) checkListUnambiguous() error {
+	v := &e.Accepted.View
 	switch {
 	case v.Mode().HasChain() && (v.CheckoutBehind || v.Chain.ListWithheld):
 		return localstate.ForkedOrBehindError(v)
@@ -116,32 +116,32 @@ func (t *Editor) checkListUnambiguous() error {
 	return nil
 }
 
-func (t *Editor) loadSigningMember() error {
-	v := &t.Accepted.View
-	public, err := t.deps.SigningKey.PublicKey()
+func (e *Editor) loadSigningMember() error {
+	v := &e.Accepted.View
+	public, err := e.deps.SigningKey.PublicKey()
 	if err != nil {
 		return err
 	}
 
-	t.signerFingerprint = ssh.FingerprintSHA256(public)
-	me, key := v.KeyHolder(t.signerFingerprint)
+	e.signerFingerprint = ssh.FingerprintSHA256(public)
+	me, key := v.KeyHolder(e.signerFingerprint)
 	if key == nil || key.Limited {
-		return fault.New(fault.Refused, "not_a_member", "your key %s does not belong to a team member", t.signerFingerprint).
+		return fault.New(fault.Refused, "not_a_member", "your key %s does not belong to a team member", e.signerFingerprint).
 			WithSteps(
 				localstate.PullStep,
 				remedy.Fix("ask a member to do this, or ask an administrator to make you a member"),
 			)
 	}
 
-	t.signingMember = *me
+	e.signingMember = *me
 	return nil
 }
 
 // reloadAndApplyView reads the directory again, including anything that the editor just wrote, and updates the local links to
 // match.
-func (t *Editor) reloadAndApplyView(ctx context.Context) (err error) {
-	dirs := t.deps.Dirs
-	if t.Accepted, err = t.deps.acceptOrReuseState(ctx); err != nil {
+func (e *Editor) reloadAndApplyView(ctx context.Context) (err error) {
+	dirs := e.deps.Dirs
+	if e.Accepted, err = e.deps.acceptOrReuseState(ctx); err != nil {
 		return err
 	}
 
@@ -150,16 +150,16 @@ func (t *Editor) reloadAndApplyView(ctx context.Context) (err error) {
 		return err
 	}
 
-	t.WorkstationAgeKey = computer.PublicKey()
-	if t.Accepted.View.HasDepotCarrier() {
-		t.BeforeWrite = t.outbox.Add
+	e.WorkstationAgeKey = computer.PublicKey()
+	if e.Accepted.View.HasDepotCarrier() {
+		e.BeforeWrite = e.outbox.Add
 	}
 
-	if t.TeamKeys, err = dirs.TeamDecryptionKeys(&t.Accepted.View); err != nil {
+	if e.TeamKeys, err = dirs.TeamDecryptionKeys(&e.Accepted.View); err != nil {
 		return err
 	}
 
-	return t.deps.ApplyView(&t.Accepted.View)
+	return e.deps.ApplyView(&e.Accepted.View)
 }
 
 // acceptOrReuseState calls Accept for the plane's team, or reuses deps.AcceptedCache if the directory is unchanged. The
@@ -180,45 +180,45 @@ func (deps Deps) acceptOrReuseState(ctx context.Context) (*teamdir.AcceptedState
 }
 
 // RequireAdmin returns an error unless the editor's key may sign a new member list.
-func (t *Editor) RequireAdmin() error { return t.requireAdminTo("change the member list") }
+func (e *Editor) RequireAdmin() error { return e.requireAdminTo("change the member list") }
 
-func (t *Editor) requireAdminTo(action string) error {
-	_, key := t.Accepted.View.KeyHolder(t.signerFingerprint)
+func (e *Editor) requireAdminTo(action string) error {
+	_, key := e.Accepted.View.KeyHolder(e.signerFingerprint)
 	switch {
-	case !t.signingMember.Admin:
+	case !e.signingMember.Admin:
 		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can %s", action).
 			WithSteps(remedy.Inspect("to list the administrators", "team", "status"))
-	case roleOf(t.signingMember, *key) != RoleAdmin:
+	case roleOf(e.signingMember, *key) != RoleAdmin:
 		return fault.New(fault.Refused, "not_an_admin",
-			"your key %s cannot %s because it is limited or was added with fleet team add-key", t.signerFingerprint, action).
+			"your key %s cannot %s because it is limited or was added with fleet team add-key", e.signerFingerprint, action).
 			WithSteps(remedy.Fix("using an administrator's key from the member list, run",
-				"team", "add", t.signingMember.Name, "--key", "FILE").WithPlaceholder())
+				"team", "add", e.signingMember.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil
 }
 
 // Close releases the directory's lock and the signing key. It is safe to call more than once.
-func (t *Editor) Close() {
-	t.deps.SigningKey.Close()
-	t.lock.Close()
+func (e *Editor) Close() {
+	e.deps.SigningKey.Close()
+	e.lock.Close()
 }
 
 // ReplaceList writes the next member list. Machine entries that were signed by a removed key would become invalid, so
 // it signs for them with the editor's key ("adopts" them), and tells the user.
-func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List) error {
-	outcome, err := t.replaceList(ctx, list)
+func (e *Editor) ReplaceList(ctx context.Context, list teamdir.List) error {
+	outcome, err := e.replaceList(ctx, list)
 	if err == nil {
-		outcome.FollowUps(&t.Accepted.View, t.signingMember.Name).Print(t.deps)
+		outcome.FollowUps(&e.Accepted.View, e.signingMember.Name).Print(e.deps)
 	}
 	return err
 }
 
-func (t *Editor) replaceList(ctx context.Context, list teamdir.List) (ListChangeOutcome, error) {
-	replaced, err := t.Writer.ReplaceList(list.Roster, true)
+func (e *Editor) replaceList(ctx context.Context, list teamdir.List) (ListChangeOutcome, error) {
+	replaced, err := e.Writer.ReplaceList(list.Roster, true)
 	if err != nil {
 		return ListChangeOutcome{}, wrapListError(err)
 	}
-	return t.acceptListChange(ctx, replaced, true)
+	return e.acceptListChange(ctx, replaced, true)
 }
 
 func wrapListError(err error) error {
@@ -236,46 +236,46 @@ func wrapListError(err error) error {
 }
 
 // acceptWrittenList accepts a member list that the editor just wrote, and that adopts the entries of the keys that it removes.
-func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListReplaceResult) error {
-	outcome, err := t.acceptListChange(ctx, replaced, true)
+func (e *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListReplaceResult) error {
+	outcome, err := e.acceptListChange(ctx, replaced, true)
 	if err == nil {
-		outcome.FollowUps(&t.Accepted.View, t.signingMember.Name).Print(t.deps)
+		outcome.FollowUps(&e.Accepted.View, e.signingMember.Name).Print(e.deps)
 	}
 	return err
 }
 
 // acceptListChange accepts the member list that the editor just wrote, and tells the user which entries were adopted. The outcome is
 // empty if Deps.Quiet is set.
-func (t *Editor) acceptListChange(ctx context.Context, replaced teamdir.ListReplaceResult, trust bool) (outcome ListChangeOutcome, err error) {
+func (e *Editor) acceptListChange(ctx context.Context, replaced teamdir.ListReplaceResult, trust bool) (outcome ListChangeOutcome, err error) {
 	if replaced.SettingsSignerRevoked && !trust { // the stolen key signed the team's settings, so sign the plane's URL from this user's login
-		if err := t.deps.Plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
+		if err := e.deps.Plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
 			return outcome, err
 		}
 	}
 
-	before := t.Accepted.View.MemberList
-	if err := t.reloadAndApplyView(ctx); err != nil {
+	before := e.Accepted.View.MemberList
+	if err := e.reloadAndApplyView(ctx); err != nil {
 		return outcome, err
 	}
 
-	if err := checkListTookEffect(&t.Accepted.View, replaced.NewListDigest); err != nil || t.deps.Quiet {
+	if err := checkListTookEffect(&e.Accepted.View, replaced.NewListDigest); err != nil || e.deps.Quiet {
 		return outcome, err
 	}
 
 	if trust && len(replaced.AdoptedMachines) > 0 { // with --distrust, they were already listed for review
 		adopted := joinMachineNames(replaced.AdoptedMachines)
-		if t.deps.IsBrief {
+		if e.deps.IsBrief {
 			adopted = phrase.CountWithNoun(len(replaced.AdoptedMachines), "machine", "machines")
 		}
-		t.deps.Notef("you now vouch for the entries that the key signed: %s", adopted)
+		e.deps.Notef("you now vouch for the entries that the key signed: %s", adopted)
 	}
 
 	outcome.UnlinkedMachines = machineNames(replaced.UnlinkedMachines)
-	if t.deps.IsBrief {
+	if e.deps.IsBrief {
 		outcome.UnlinkedMachines = nameset.FoldIntoRanges(outcome.UnlinkedMachines)
 	}
 
-	keys := t.Accepted.View.MemberList.Keys()
+	keys := e.Accepted.View.MemberList.Keys()
 	outcome.RevokedAdminKey = slices.ContainsFunc(before.Keys(), func(was teamlist.Key) bool {
 		now, _ := teamlist.FindKey(keys, was.Fingerprint)
 		return was.Admin && !now.Admin
@@ -306,18 +306,18 @@ func machineNames(machines []teamdir.Machine) []string {
 
 // AddLists adds member lists that were fetched from a machine or the depot to the directory, skipping invalid ones. The
 // team must have a chain.
-func (t *Editor) AddLists(ctx context.Context, files []teamlist.SignedFile) error {
-	added, err := t.Writer.AddLists(files)
+func (e *Editor) AddLists(ctx context.Context, files []teamlist.SignedFile) error {
+	added, err := e.Writer.AddLists(files)
 	if added == 0 {
 		return err
 	}
-	return t.rereadAfterWrite(ctx, err)
+	return e.rereadAfterWrite(ctx, err)
 }
 
 // rereadAfterWrite rereads the directory after a write. It does so even if the write failed, because some files may have
 // been written. It returns writeErr, or else the error from reading.
-func (t *Editor) rereadAfterWrite(ctx context.Context, writeErr error) error {
-	readErr := t.reloadAndApplyView(ctx)
+func (e *Editor) rereadAfterWrite(ctx context.Context, writeErr error) error {
+	readErr := e.reloadAndApplyView(ctx)
 	if writeErr != nil {
 		return writeErr
 	}

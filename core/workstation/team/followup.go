@@ -58,30 +58,30 @@ func (f FollowUp) Lines() []string {
 type FollowUps []FollowUp
 
 // Add appends the tasks that the list does not have yet.
-func (l *FollowUps) Add(tasks ...FollowUp) {
+func (u *FollowUps) Add(tasks ...FollowUp) {
 	for _, task := range tasks {
-		if !slices.ContainsFunc(*l, func(f FollowUp) bool { return slices.Equal(f.Lines(), task.Lines()) }) {
-			*l = append(*l, task)
+		if !slices.ContainsFunc(*u, func(f FollowUp) bool { return slices.Equal(f.Lines(), task.Lines()) }) {
+			*u = append(*u, task)
 		}
 	}
 }
 
 // ByUrgency returns a sorted copy. Tasks of one urgency keep their order.
-func (l FollowUps) ByUrgency() FollowUps {
-	return slices.SortedStableFunc(slices.Values(l), func(a, b FollowUp) int { return cmp.Compare(a.Urgency, b.Urgency) })
+func (u FollowUps) ByUrgency() FollowUps {
+	return slices.SortedStableFunc(slices.Values(u), func(a, b FollowUp) int { return cmp.Compare(a.Urgency, b.Urgency) })
 }
 
 // Lines returns the lines of all tasks.
-func (l FollowUps) Lines() (lines []string) {
-	for _, task := range l {
+func (u FollowUps) Lines() (lines []string) {
+	for _, task := range u {
 		lines = append(lines, task.Lines()...)
 	}
 	return lines
 }
 
 // Print prints the tasks as plain messages.
-func (l FollowUps) Print(out Printer) {
-	for _, line := range l.Lines() {
+func (u FollowUps) Print(out Printer) {
+	for _, line := range u.Lines() {
 		out.Notef("%s", line)
 	}
 }

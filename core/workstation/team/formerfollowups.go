@@ -9,43 +9,43 @@ import (
 
 // FollowUps says where removed keys still work. It never truncates the lists of machines, because the user could then wrongly think
 // that the removal is finished.
-func (s StaleAccess) FollowUps() (tasks FollowUps) {
-	for _, key := range s.FormerKeys {
+func (a StaleAccess) FollowUps() (tasks FollowUps) {
+	for _, key := range a.FormerKeys {
 		tasks = append(tasks, key.followUps()...)
 	}
 
-	for _, key := range s.UnappliedRestrictedKeys {
+	for _, key := range a.UnappliedRestrictedKeys {
 		tasks = append(tasks, FollowUpf(AccessRemains, "%s's restricted key %s still has full access to: %s",
 			key.Person, key.Fingerprint, strings.Join(key.UnrestrictedMachines, ", ")))
 	}
-	if len(s.UnappliedRestrictedKeys) > 0 {
+	if len(a.UnappliedRestrictedKeys) > 0 {
 		tasks[len(tasks)-1].Details = []string{"machines apply the limits at their next check-in; if the member list is not queued for them, run: fleet team sync"}
 	}
 
-	for _, key := range s.UnexplainedSigners {
+	for _, key := range a.UnexplainedSigners {
 		tasks = append(tasks, FollowUpf(AccessRemains, "the signer %s is not in the member list, but is accepted by: %s",
 			key.Fingerprint, strings.Join(key.Machines, ", ")))
 	}
-	if len(s.UnexplainedSigners) > 0 {
-		first := printable.ShellCommand(s.UnexplainedSigners[0].Fingerprint)
+	if len(a.UnexplainedSigners) > 0 {
+		first := printable.ShellCommand(a.UnexplainedSigners[0].Fingerprint)
 		tasks[len(tasks)-1].Details = []string{"remove such signers with fleet team sync --exact, or keep one: fleet team sync --keep " + first}
 	}
 
-	if len(s.OtherSideMachines) > 0 {
+	if len(a.OtherSideMachines) > 0 {
 		tasks.Add(FollowUpf(AccessRemains, "these machines have a later member list, are on another side of a fork, or are in another team: %s",
-			strings.Join(s.OtherSideMachines, ", ")).
+			strings.Join(a.OtherSideMachines, ", ")).
 			WithDetails("update your copy of the directory; for a fork, run: fleet team merge",
 				"if that list was lost in a restore, do not merge; the administrator who signed it must run: fleet team save --all"))
 	}
-	if len(s.OlderAgentMachines) > 0 {
-		tasks.Add(FollowUpf(AccessRemains, "the agents on these machines are too old to verify member lists: %s", strings.Join(s.OlderAgentMachines, ", ")).
+	if len(a.OlderAgentMachines) > 0 {
+		tasks.Add(FollowUpf(AccessRemains, "the agents on these machines are too old to verify member lists: %s", strings.Join(a.OlderAgentMachines, ", ")).
 			WithDetails("run fleet update for them, and then: fleet team sync"))
 	}
 
 	awaitsList := func(key LingeringKey) bool {
 		return len(key.StillAcceptedBy)+len(key.MaybeAcceptedBy) > 0 || key.DepotUnconfirmed
 	}
-	if slices.ContainsFunc(s.FormerKeys, awaitsList) {
+	if slices.ContainsFunc(a.FormerKeys, awaitsList) {
 		tasks.Add(FollowUpf(AccessRemains, "Absent machines get the member list when they return. If no such order is waiting, or to update the depot, run").
 			WithCommand("fleet team sync"))
 	}

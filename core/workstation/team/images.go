@@ -55,8 +55,8 @@ func Images(ctx context.Context, deps Deps) ([]Image, error) {
 	return images, nil
 }
 
-func (t *Editor) images() []teamdir.Image {
-	return slices.SortedFunc(maps.Values(t.Accepted.Chain.Images), func(a, b teamdir.Image) int {
+func (e *Editor) images() []teamdir.Image {
+	return slices.SortedFunc(maps.Values(e.Accepted.Chain.Images), func(a, b teamdir.Image) int {
 		return cmp.Or(a.MadeAt.Compare(b.MadeAt), cmp.Compare(a.SigningKey, b.SigningKey))
 	})
 }

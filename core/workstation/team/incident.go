@@ -62,9 +62,9 @@ func LoadIncidents(stateDir, planeURL string) (incidents []*Incident, err error)
 }
 
 // Save stores this workstation's copy, and deletes its other records of the same theft.
-func (r *Incident) Save(stateDir, planeURL string) error {
-	path := incidentStem(stateDir, planeURL) + "-" + r.ID + ".json"
-	text, err := json.Marshal(r)
+func (i *Incident) Save(stateDir, planeURL string) error {
+	path := incidentStem(stateDir, planeURL) + "-" + i.ID + ".json"
+	text, err := json.Marshal(i)
 	if err != nil {
 		return err
 	}
@@ -75,25 +75,25 @@ func (r *Incident) Save(stateDir, planeURL string) error {
 		return err
 	}
 
-	return forgetIncidents(stateDir, planeURL, func(other *Incident) bool { return other.localPath != path && r.supersedes(other) })
+	return forgetIncidents(stateDir, planeURL, func(other *Incident) bool { return other.localPath != path && i.supersedes(other) })
 }
 
-func (r *Incident) supersedes(other *Incident) bool {
-	if r.ID == other.ID {
+func (i *Incident) supersedes(other *Incident) bool {
+	if i.ID == other.ID {
 		return true
 	}
-	if r.Theft == nil || other.Theft == nil {
+	if i.Theft == nil || other.Theft == nil {
 		return false
 	}
 
 	sorted := func(t *Theft) []string { return slices.Sorted(slices.Values(t.Keys)) }
-	coversServer := r.Old != nil || other.Old == nil
-	return coversServer && slices.Equal(sorted(r.Theft), sorted(other.Theft))
+	coversServer := i.Old != nil || other.Old == nil
+	return coversServer && slices.Equal(sorted(i.Theft), sorted(other.Theft))
 }
 
-// ForgetEarlierReplacements deletes this workstation's records of fleet setup --new-keys, once r has begun to replace the same keys.
-func (r *Incident) ForgetEarlierReplacements(stateDir, planeURL string) error {
-	return forgetIncidents(stateDir, planeURL, func(other *Incident) bool { return other.Theft == nil && other.ID != r.ID })
+// ForgetEarlierReplacements deletes this workstation's records of fleet setup --new-keys, once i has begun to replace the same keys.
+func (i *Incident) ForgetEarlierReplacements(stateDir, planeURL string) error {
+	return forgetIncidents(stateDir, planeURL, func(other *Incident) bool { return other.Theft == nil && other.ID != i.ID })
 }
 
 func forgetIncidents(stateDir, planeURL string, matches func(*Incident) bool) (err error) {
@@ -110,10 +110,10 @@ func forgetIncidents(stateDir, planeURL string, matches func(*Incident) bool) (e
 
 // Reopened returns the record with which a known theft starts to replace a server's keys. An ID names the directory of one set of new
 // keys, so it changes if this record has had such a set.
-func (r *Incident) Reopened() *Incident {
-	next := NewIncident(r.Theft)
-	if r.Old == nil {
-		next.ID = r.ID
+func (i *Incident) Reopened() *Incident {
+	next := NewIncident(i.Theft)
+	if i.Old == nil {
+		next.ID = i.ID
 	}
 	return next
 }
@@ -122,22 +122,22 @@ func (r *Incident) Reopened() *Incident {
 const maxServerRecordBytes = 48 << 10
 
 // ServerRecord returns the server's copy. A thief decides how large the losses are, so it leaves them out if they do not fit.
-func (r Incident) ServerRecord() (planehost.KeyRecord, error) {
-	r.Command = ""
-	text, err := json.Marshal(r)
-	if len(text) > maxServerRecordBytes && r.Theft != nil {
-		r.Theft = new(*r.Theft)
-		r.Theft.Losses = Losses{}
-		text, err = json.Marshal(r)
+func (i Incident) ServerRecord() (planehost.KeyRecord, error) {
+	i.Command = ""
+	text, err := json.Marshal(i)
+	if len(text) > maxServerRecordBytes && i.Theft != nil {
+		i.Theft = new(*i.Theft)
+		i.Theft.Losses = Losses{}
+		text, err = json.Marshal(i)
 	}
-	return planehost.KeyRecord{ID: r.ID, JSON: text}, err
+	return planehost.KeyRecord{ID: i.ID, JSON: text}, err
 }
 
 // AddLossesFrom completes a theft's record with the losses in this workstation's records of the same theft.
-func (r *Incident) AddLossesFrom(local []*Incident) {
+func (i *Incident) AddLossesFrom(local []*Incident) {
 	for _, other := range local {
-		if other != r && other.Theft != nil && r.supersedes(other) {
-			r.Theft.Losses.Add(other.Theft.Losses)
+		if other != i && other.Theft != nil && i.supersedes(other) {
+			i.Theft.Losses.Add(other.Theft.Losses)
 		}
 	}
 }

@@ -47,16 +47,16 @@ type UnappliedRestriction struct {
 }
 
 // unappliedRestrictions returns the restrictions that machines have not applied, according to their last reports.
-func (c signerAudit) unappliedRestrictions() (open []UnappliedRestriction) {
-	if c.listsInForce == nil {
+func (a signerAudit) unappliedRestrictions() (open []UnappliedRestriction) {
+	if a.listsInForce == nil {
 		return nil
 	}
 
-	for _, key := range c.listsInForce.Keys {
+	for _, key := range a.listsInForce.Keys {
 		if !key.HasAllowlist() {
 			continue
 		}
-		if machines := c.machinesMissingRestriction(key); len(machines) > 0 {
+		if machines := a.machinesMissingRestriction(key); len(machines) > 0 {
 			open = append(open, UnappliedRestriction{Person: key.Comment, Fingerprint: key.Fingerprint, UnrestrictedMachines: machines})
 		}
 	}
@@ -65,10 +65,10 @@ func (c signerAudit) unappliedRestrictions() (open []UnappliedRestriction) {
 
 // machinesMissingRestriction returns the machines that have not received a key's restriction. It ignores wider rights from fleet
 // signers add, which are deliberate.
-func (c signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []string) {
+func (a signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []string) {
 	predates := map[reportedKey]bool{}
-	for id, name := range c.machineNamesByID {
-		report := c.reportsByMachine[id]
+	for id, name := range a.machineNamesByID {
+		report := a.reportsByMachine[id]
 		i := slices.IndexFunc(report.Signers, func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint })
 		if i < 0 {
 			continue
@@ -79,7 +79,7 @@ func (c signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []st
 			reported.machineListDigest = teamlist.Digest(report.TeamReport.MemberListDigest)
 		}
 		if _, known := predates[reported]; !known {
-			predates[reported] = c.predatesRestriction(reported, key)
+			predates[reported] = a.predatesRestriction(reported, key)
 		}
 		if predates[reported] {
 			machines = append(machines, name)
@@ -97,8 +97,8 @@ type reportedKey struct {
 }
 
 // predatesRestriction reports whether the key could once run anything, and the reported member list does not confine it.
-func (c signerAudit) predatesRestriction(reported reportedKey, key teamlist.Key) bool {
-	if list := c.listsInForce.List(reported.machineListDigest); list != nil {
+func (a signerAudit) predatesRestriction(reported reportedKey, key teamlist.Key) bool {
+	if list := a.listsInForce.List(reported.machineListDigest); list != nil {
 		if listed, _ := teamlist.FindKey(list.Keys(), key.Fingerprint); listed.Limits != nil {
 			return !listed.HasAllowlist() // a key with only --until is reported as limited, but runs anything
 		}
@@ -108,5 +108,5 @@ func (c signerAudit) predatesRestriction(reported reportedKey, key teamlist.Key)
 	}
 
 	runsAnything := func(rights wire.Signer) bool { return !rights.HasAllowlist() }
-	return slices.ContainsFunc(c.pastRights(key.Fingerprint), runsAnything)
+	return slices.ContainsFunc(a.pastRights(key.Fingerprint), runsAnything)
 }

@@ -101,10 +101,10 @@ func (f TheftFacts) respondWithoutRecord() TheftResponse {
 }
 
 // end returns when the response to a theft finished. Without that time, the removal of its keys stands in for it.
-func (r *Incident) end(v *teamdir.View) time.Time {
-	end := r.FinishedAt
+func (i *Incident) end(v *teamdir.View) time.Time {
+	end := i.FinishedAt
 	for _, former := range v.MemberList.FormerKeys {
-		if slices.Contains(r.Theft.Keys, former.Fingerprint) && former.RemovedAt.After(end) {
+		if slices.Contains(i.Theft.Keys, former.Fingerprint) && former.RemovedAt.After(end) {
 			end = former.RemovedAt
 		}
 	}

@@ -65,16 +65,16 @@ func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
 
 // upgradeTo writes the member list that upgrades the team. It queues the existing files for upload first, so that an
 // interruption cannot leave an upgraded team with files that never reach the depot.
-func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
+func (e *Editor) upgradeTo(carrier teamlist.Carrier) error {
 	if carrier == teamlist.CarrierDepot {
-		t.BeforeWrite = t.outbox.Add
+		e.BeforeWrite = e.outbox.Add
 	}
-	if carrier == teamlist.CarrierDepot && t.Accepted.View.Mode().HasChain() {
-		if err := t.outbox.AddAllAcceptedFiles(t.Accepted); err != nil {
+	if carrier == teamlist.CarrierDepot && e.Accepted.View.Mode().HasChain() {
+		if err := e.outbox.AddAllAcceptedFiles(e.Accepted); err != nil {
 			return err
 		}
 	}
-	return t.Writer.Upgrade(carrier)
+	return e.Writer.Upgrade(carrier)
 }
 
 func printUpgradePreview(s Printer, a *teamdir.AcceptedState) {

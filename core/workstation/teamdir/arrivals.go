@@ -44,22 +44,22 @@ type AcceptanceRecord struct {
 // Record notes which files took effect and which were dropped when the accepted state changed from "was" to "next". It
 // reports whether the record changed. Calling it twice is harmless. was.Chain can be nil, as it is just after an
 // upgrade.
-func (r *AcceptanceLog) Record(was, next *AcceptedState, now time.Time) (changed bool) {
-	if r.Files == nil {
-		*r = AcceptanceLog{RecordedSince: now, Files: map[teamlist.Digest]AcceptanceRecord{}}
+func (l *AcceptanceLog) Record(was, next *AcceptedState, now time.Time) (changed bool) {
+	if l.Files == nil {
+		*l = AcceptanceLog{RecordedSince: now, Files: map[teamlist.Digest]AcceptanceRecord{}}
 	}
 
 	inForce := map[teamlist.Digest]bool{}
 	for name, f := range next.Chain.SignedFilesByPath {
 		digest := f.TextDigest()
 		inForce[digest] = true
-		if known, has := r.Files[digest]; !has || !known.InEffectUntil.IsZero() {
-			r.Files[digest] = AcceptanceRecord{FileName: name, AcceptedAt: cmp.Or(known.AcceptedAt, now)}
+		if known, has := l.Files[digest]; !has || !known.InEffectUntil.IsZero() {
+			l.Files[digest] = AcceptanceRecord{FileName: name, AcceptedAt: cmp.Or(known.AcceptedAt, now)}
 			changed = true
 		}
 	}
 
-	for digest, known := range r.Files {
+	for digest, known := range l.Files {
 		if inForce[digest] || !known.InEffectUntil.IsZero() {
 			continue
 		}
@@ -67,27 +67,27 @@ func (r *AcceptanceLog) Record(was, next *AcceptedState, now time.Time) (changed
 		if was.Chain != nil && was.Chain.SignedFilesByPath[known.FileName].TextDigest() == digest {
 			known.ReplacedFile = was.Chain.SignedFilesByPath[known.FileName]
 		}
-		r.Files[digest] = known
+		l.Files[digest] = known
 		changed = true
 	}
 
-	r.prune(now)
+	l.prune(now)
 	return changed
 }
 
-func (r *AcceptanceLog) prune(now time.Time) {
-	byArrival := func(a, b teamlist.Digest) int { return r.Files[a].AcceptedAt.Compare(r.Files[b].AcceptedAt) }
+func (l *AcceptanceLog) prune(now time.Time) {
+	byArrival := func(a, b teamlist.Digest) int { return l.Files[a].AcceptedAt.Compare(l.Files[b].AcceptedAt) }
 	total := 0
-	for _, digest := range slices.SortedFunc(maps.Keys(r.Files), byArrival) {
-		known := r.Files[digest]
+	for _, digest := range slices.SortedFunc(maps.Keys(l.Files), byArrival) {
+		known := l.Files[digest]
 		switch {
 		case known.InEffectUntil.IsZero():
 		case now.Sub(known.InEffectUntil) > ReplacedFileRetention:
-			delete(r.Files, digest)
-			r.RecordedSince = slices.MaxFunc([]time.Time{r.RecordedSince, known.InEffectUntil}, time.Time.Compare)
+			delete(l.Files, digest)
+			l.RecordedSince = slices.MaxFunc([]time.Time{l.RecordedSince, known.InEffectUntil}, time.Time.Compare)
 		case total+len(known.ReplacedFile) > maxReplacedBytes:
 			known.ReplacedFile = nil
-			r.Files[digest] = known
+			l.Files[digest] = known
 		default:
 			total += len(known.ReplacedFile)
 		}
@@ -95,16 +95,16 @@ func (r *AcceptanceLog) prune(now time.Time) {
 }
 
 // arrivedAfter reports whether a file arrived after t. A file with no record counts as having arrived after t.
-func (r *AcceptanceLog) arrivedAfter(digest teamlist.Digest, t time.Time) bool {
-	known, has := r.Files[digest]
+func (l *AcceptanceLog) arrivedAfter(digest teamlist.Digest, t time.Time) bool {
+	known, has := l.Files[digest]
 	return !has || known.AcceptedAt.After(t)
 }
 
 // filesInForceAt returns the files that were in effect at t, by name. If neither the record nor the accepted state still
 // holds a file's content, it reads the file from the team's directory.
-func (r *AcceptanceLog) filesInForceAt(a *AcceptedState, t time.Time) (map[string]teamlist.SignedFile, error) {
-	if t.Before(r.RecordedSince) {
-		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.LocalTime(r.RecordedSince.Add(time.Second)))
+func (l *AcceptanceLog) filesInForceAt(a *AcceptedState, t time.Time) (map[string]teamlist.SignedFile, error) {
+	if t.Before(l.RecordedSince) {
+		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.LocalTime(l.RecordedSince.Add(time.Second)))
 	}
 
 	current := map[teamlist.Digest]teamlist.SignedFile{}
@@ -113,7 +113,7 @@ func (r *AcceptanceLog) filesInForceAt(a *AcceptedState, t time.Time) (map[strin
 	}
 
 	files := map[string]teamlist.SignedFile{}
-	for digest, known := range r.Files {
+	for digest, known := range l.Files {
 		hadEnded := !known.InEffectUntil.IsZero() && !known.InEffectUntil.After(t)
 		if known.AcceptedAt.After(t) || hadEnded {
 			continue
@@ -152,8 +152,8 @@ func stateFromFiles(v View, files map[string]teamlist.SignedFile) *AcceptedState
 }
 
 // StateAt returns the machines and settings as they were at t. "a" is the current state.
-func (r *AcceptanceLog) StateAt(a *AcceptedState, t time.Time) (*AcceptedState, error) {
-	files, err := r.filesInForceAt(a, t)
+func (l *AcceptanceLog) StateAt(a *AcceptedState, t time.Time) (*AcceptedState, error) {
+	files, err := l.filesInForceAt(a, t)
 	if err != nil {
 		return nil, err
 	}
@@ -168,13 +168,13 @@ type KeyOrigin struct {
 }
 
 // OriginOf returns the origin of a key that is in the team.
-func (r *AcceptanceLog) OriginOf(a *AcceptedState, fingerprint string) (origin KeyOrigin) {
+func (l *AcceptanceLog) OriginOf(a *AcceptedState, fingerprint string) (origin KeyOrigin) {
 	if _, key := a.View.KeyHolder(fingerprint); key != nil && key.AddedWithFingerprint != "" {
 		origin.AddedBy = key.AddedWithFingerprint
 		signer, _ := teamlist.ParseSignerLine(key.SignerLine) // it is a line of an accepted file
 		for name, f := range a.Chain.SignedFilesByPath {
 			if filepath.Dir(name) == PeopleDir && bytes.Contains(f.SignedText(), []byte(signer.PublicKey)) {
-				origin.ReceivedAt = r.Files[f.TextDigest()].AcceptedAt
+				origin.ReceivedAt = l.Files[f.TextDigest()].AcceptedAt
 			}
 		}
 		return origin
@@ -189,7 +189,7 @@ func (r *AcceptanceLog) OriginOf(a *AcceptedState, fingerprint string) (origin K
 	for {
 		i := slices.IndexFunc(s.PreviousDigests, func(d teamlist.Digest) bool { return hasKey(a.Chain.listChain.List(d)) })
 		if i < 0 {
-			return KeyOrigin{AddedBy: s.SignerFingerprint, ReceivedAt: r.Files[s.Digest].AcceptedAt}
+			return KeyOrigin{AddedBy: s.SignerFingerprint, ReceivedAt: l.Files[s.Digest].AcceptedAt}
 		}
 		s = a.Chain.listChain.List(s.PreviousDigests[i])
 	}

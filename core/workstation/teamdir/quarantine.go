@@ -137,8 +137,8 @@ func (m *Machine) keys() [4]string {
 }
 
 // replacedFilesAfter returns the files that arrived after t, and are no longer in effect. The directory may have lost them.
-func (r *AcceptanceLog) replacedFilesAfter(t time.Time) (files []teamlist.SignedFile) {
-	for _, known := range r.Files {
+func (l *AcceptanceLog) replacedFilesAfter(t time.Time) (files []teamlist.SignedFile) {
+	for _, known := range l.Files {
 		if known.ReplacedFile != nil && known.AcceptedAt.After(t) {
 			files = append(files, known.ReplacedFile)
 		}

@@ -122,18 +122,18 @@ func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
 
 // writeSealedListKeys writes the new private keys to keys/. It encrypts the team's key for each workstation, and the directory's
 // key for the team's key.
-func (t dirWriter) writeSealedListKeys(keys listKeys, computers []string) (err error) {
+func (w dirWriter) writeSealedListKeys(keys listKeys, computers []string) (err error) {
 	if keys.teamKey != nil {
-		_, err = t.writeSealedKeyFiles([]*depot.AgeKey{keys.teamKey}, computers, false)
+		_, err = w.writeSealedKeyFiles([]*depot.AgeKey{keys.teamKey}, computers, false)
 	}
 	if keys.directoryKey != nil && err == nil {
-		_, err = t.writeSealedKeyFiles([]*depot.AgeKey{keys.directoryKey}, []string{keys.teamKey.PublicKey()}, false)
+		_, err = w.writeSealedKeyFiles([]*depot.AgeKey{keys.directoryKey}, []string{keys.teamKey.PublicKey()}, false)
 	}
 	return err
 }
 
-func (t dirWriter) writeSealedKeyFiles(teamKeys []*depot.AgeKey, computers []string, again bool) (written int, err error) {
-	sealed := sealedKeyFiles(t.dir)
+func (w dirWriter) writeSealedKeyFiles(teamKeys []*depot.AgeKey, computers []string, again bool) (written int, err error) {
+	sealed := sealedKeyFiles(w.dir)
 	for _, private := range teamKeys {
 		for _, computer := range slices.Compact(slices.Sorted(slices.Values(computers))) {
 			prefix := ageKeyTag(private.PublicKey()) + "-" + ageKeyTag(computer)
@@ -143,7 +143,7 @@ func (t dirWriter) writeSealedKeyFiles(teamKeys []*depot.AgeKey, computers []str
 
 			f, err := sealKey(private, computer)
 			if err == nil {
-				err = t.write(filepath.Join(KeysDir, nameWithDigest(prefix, f)), f)
+				err = w.write(filepath.Join(KeysDir, nameWithDigest(prefix, f)), f)
 			}
 			if err != nil {
 				return written, err

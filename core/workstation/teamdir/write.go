@@ -42,21 +42,21 @@ func (w Writer) dirWriter() dirWriter {
 	return dirWriter{dir: w.Accepted.View.Dir, teamUpgraded: w.Accepted.View.Mode().IsUpgraded(), beforeWrite: w.BeforeWrite}
 }
 
-func (t dirWriter) write(name string, f teamlist.SignedFile) error {
-	if t.beforeWrite != nil {
-		if err := t.beforeWrite(name, f); err != nil {
+func (w dirWriter) write(name string, f teamlist.SignedFile) error {
+	if w.beforeWrite != nil {
+		if err := w.beforeWrite(name, f); err != nil {
 			return err
 		}
 	}
-	if t.teamUpgraded {
+	if w.teamUpgraded {
 		name, f = toUpgradedFile(name, f)
 	}
-	return writeFile(t.dir, name, f)
+	return writeFile(w.dir, name, f)
 }
 
-func (t dirWriter) writeList(s *teamlist.SignedList) error {
-	t.teamUpgraded = t.teamUpgraded || s.RequiresNewerCLI()
-	return t.write(chainListFileName(s), s.File)
+func (w dirWriter) writeList(s *teamlist.SignedList) error {
+	w.teamUpgraded = w.teamUpgraded || s.RequiresNewerCLI()
+	return w.write(chainListFileName(s), s.File)
 }
 
 // SettingsNeedAdmin reports whether changing the team's settings to s requires an administrator.

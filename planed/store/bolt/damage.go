@@ -39,7 +39,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 }
 
 // validateClosedFile validates a file that no process has open for writing. It reports damage as a *store.DamagedError.
-func (s *pageCheck) validateClosedFile(path string) error {
+func (c *pageCheck) validateClosedFile(path string) error {
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would treat an empty file as a new store
 		return &store.DamagedError{Path: path, Problem: "it is empty"}
 	}
@@ -48,11 +48,11 @@ func (s *pageCheck) validateClosedFile(path string) error {
 		return err
 	}
 	defer db.Close()
-	return s.validateOpenDB(db)
+	return c.validateOpenDB(db)
 }
 
 // validateOpenDB validates the file of an open database. It reports damage as a *store.DamagedError.
-func (s *pageCheck) validateOpenDB(db *bbolt.DB) error {
+func (c *pageCheck) validateOpenDB(db *bbolt.DB) error {
 	f, err := os.Open(db.Path())
 	if err != nil {
 		return err
@@ -64,9 +64,9 @@ func (s *pageCheck) validateOpenDB(db *bbolt.DB) error {
 		return err
 	}
 
-	s.file, s.size, s.pageSize = f, uint64(st.Size()), uint64(db.Info().PageSize)
-	if s.run(); s.problem != "" {
-		return &store.DamagedError{Path: db.Path(), Problem: s.problem}
+	c.file, c.size, c.pageSize = f, uint64(st.Size()), uint64(db.Info().PageSize)
+	if c.run(); c.problem != "" {
+		return &store.DamagedError{Path: db.Path(), Problem: c.problem}
 	}
 
 	return nil

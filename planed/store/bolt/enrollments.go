@@ -23,11 +23,11 @@ type enrollmentQueue struct {
 	dirty               bool         // there are requests that Flush has not written yet
 }
 
-func (w *enrollmentQueue) load(t *bbolt.Tx) error {
+func (q *enrollmentQueue) load(t *bbolt.Tx) error {
 	return t.Bucket(bucketEnrollment).ForEach(func(k, v []byte) error {
 		r, err := kvstore.DecodeEnrollRequest(k, v)
 		if err == nil && r.Readmission == nil { // a move from PostgreSQL copies those too
-			w.pending.Add(r)
+			q.pending.Add(r)
 		}
 		return err
 	})
@@ -35,23 +35,23 @@ func (w *enrollmentQueue) load(t *bbolt.Tx) error {
 
 // flush rewrites the requests in the file if they have changed, and reports whether it wrote anything. It runs
 // in the transaction of Store.Flush.
-func (w *enrollmentQueue) flush(t *tx) (some bool, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (q *enrollmentQueue) flush(t *tx) (some bool, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 
-	if !w.dirty {
+	if !q.dirty {
 		return false, nil
 	}
 
-	w.dirty = false
+	q.dirty = false
 	t.onRollback = append(t.onRollback, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.dirty = true
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.dirty = true
 	})
 
 	t.clearBucket(bucketEnrollment)
-	for r := range w.pending.All() {
+	for r := range q.pending.All() {
 		if r.Decided {
 			continue
 		}
@@ -101,10 +101,10 @@ func (s *Store) PendingImageRequests(ctx context.Context, now time.Time) ([]enro
 	return s.UnadmittedRequests(ctx, s.enrollments.imageRequests(now))
 }
 
-func (w *enrollmentQueue) imageRequests(now time.Time) (requests []enroll.Request) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for r := range w.pending.All() {
+func (q *enrollmentQueue) imageRequests(now time.Time) (requests []enroll.Request) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for r := range q.pending.All() {
 		if r.SealedImageRequest != nil && r.IsUnexpired(now) {
 			requests = append(requests, r.Request)
 		}
@@ -151,10 +151,10 @@ func (s *Store) PollEnrollment(ctx context.Context, poll secret.Digest, now time
 }
 
 // recordPoll records a poll. It reports whether the request is still undecided.
-func (w *enrollmentQueue) recordPoll(poll secret.Digest, now time.Time) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	r := w.pending.ByPollSecret(poll)
+func (q *enrollmentQueue) recordPoll(poll secret.Digest, now time.Time) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	r := q.pending.ByPollSecret(poll)
 	if r == nil || !r.IsUnexpired(now) {
 		return false
 	}
@@ -163,12 +163,12 @@ func (w *enrollmentQueue) recordPoll(poll secret.Digest, now time.Time) bool {
 }
 
 // expire removes the expired requests. The next flush removes them from the file.
-func (w *enrollmentQueue) expire(now time.Time) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for r := range w.pending.All() {
-		w.dirty = w.dirty || !r.IsUnexpired(now)
+func (q *enrollmentQueue) expire(now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for r := range q.pending.All() {
+		q.dirty = q.dirty || !r.IsUnexpired(now)
 	}
-	w.pending.Expire(now)
-	w.readmissionRequests.Expire(now)
+	q.pending.Expire(now)
+	q.readmissionRequests.Expire(now)
 }

@@ -66,43 +66,43 @@ type bucketWalk struct {
 	lastPostponed *postponedLeaf // the leaf most recently queued for readPostponed; the next branch key is its upper bound
 }
 
-func (s *pageCheck) recordFirstProblem(format string, args ...any) {
-	if s.problem == "" {
-		s.problem = fmt.Sprintf(format, args...)
+func (c *pageCheck) recordFirstProblem(format string, args ...any) {
+	if c.problem == "" {
+		c.problem = fmt.Sprintf(format, args...)
 	}
 }
 
-func (s *pageCheck) run() {
-	meta := s.newestMeta()
+func (c *pageCheck) run() {
+	meta := c.newestMeta()
 	if meta == nil {
-		s.recordFirstProblem("its header is unreadable")
+		c.recordFirstProblem("its header is unreadable")
 		return
 	}
 
 	root, freelist, pages := u64(meta[16:]), u64(meta[32:]), u64(meta[40:])
-	if pages > s.size/s.pageSize {
-		s.recordFirstProblem("it contains only %d of %d bytes", s.size, pages*s.pageSize)
+	if pages > c.size/c.pageSize {
+		c.recordFirstProblem("it contains only %d of %d bytes", c.size, pages*c.pageSize)
 	}
 
-	s.usedPages = make([]bool, min(pages, s.size/s.pageSize))
-	s.txID = u64(meta[48:])
-	s.walk(&bucketWalk{}, root, 0)
-	s.readPostponed()
-	if freelist != noFreelist && !s.markFreelist(s.readPage(freelist, 0)) {
-		s.recordFirstProblem("the list of free pages is wrong")
+	c.usedPages = make([]bool, min(pages, c.size/c.pageSize))
+	c.txID = u64(meta[48:])
+	c.walk(&bucketWalk{}, root, 0)
+	c.readPostponed()
+	if freelist != noFreelist && !c.markFreelist(c.readPage(freelist, 0)) {
+		c.recordFirstProblem("the list of free pages is wrong")
 	}
 }
 
 // newestMeta returns the meta page that bbolt uses, without the page header. One unreadable meta page
 // does not count as damage, because a crash can leave one.
-func (s *pageCheck) newestMeta() (newest []byte) {
+func (c *pageCheck) newestMeta() (newest []byte) {
 	for n := range uint64(2) {
 		b := make([]byte, headerSize+metaSize)
-		_, err := s.file.ReadAt(b, int64(n*s.pageSize))
+		_, err := c.file.ReadAt(b, int64(n*c.pageSize))
 		meta, sum := b[headerSize:], fnv.New64a()
 		sum.Write(meta[:metaSize-8])
 		if err != nil || sum.Sum64() != u64(meta[metaSize-8:]) {
-			s.metaPageUnreadable = true
+			c.metaPageUnreadable = true
 		} else if newest == nil || u64(meta[48:]) > u64(newest[48:]) {
 			newest = meta
 		}
@@ -112,40 +112,40 @@ func (s *pageCheck) newestMeta() (newest []byte) {
 }
 
 // markUsed marks a page as used. It returns false if the page does not exist or is used already.
-func (s *pageCheck) markUsed(id uint64) bool {
-	if id < 2 || id >= uint64(len(s.usedPages)) || s.usedPages[id] {
+func (c *pageCheck) markUsed(id uint64) bool {
+	if id < 2 || id >= uint64(len(c.usedPages)) || c.usedPages[id] {
 		return false
 	}
-	s.usedPages[id] = true
+	c.usedPages[id] = true
 	return true
 }
 
 // readPage reads a page and its overflow pages, and marks them as used. It returns nil if that fails.
-func (s *pageCheck) readPage(id uint64, depth int) []byte {
+func (c *pageCheck) readPage(id uint64, depth int) []byte {
 	if depth >= maxDepth {
 		return nil
 	}
 
-	b := s.buffers[depth][:0]
+	b := c.buffers[depth][:0]
 	for n := uint64(0); n == 0 || n <= u32(b[12:]); n++ {
-		if !s.markUsed(id + n) {
+		if !c.markUsed(id + n) {
 			return nil
 		}
-		b = slices.Grow(b, int(s.pageSize))[:(n+1)*s.pageSize]
-		if _, err := s.file.ReadAt(b[n*s.pageSize:], int64((id+n)*s.pageSize)); err != nil {
-			s.recordFirstProblem("%s", err)
+		b = slices.Grow(b, int(c.pageSize))[:(n+1)*c.pageSize]
+		if _, err := c.file.ReadAt(b[n*c.pageSize:], int64((id+n)*c.pageSize)); err != nil {
+			c.recordFirstProblem("%s", err)
 			return nil
 		}
-		if u64(b) != id || id+u32(b[12:]) >= uint64(len(s.usedPages)) {
+		if u64(b) != id || id+u32(b[12:]) >= uint64(len(c.usedPages)) {
 			return nil
 		}
 	}
 
-	s.buffers[depth] = b
+	c.buffers[depth] = b
 	return b
 }
 
-func (s *pageCheck) markFreelist(page []byte) bool {
+func (c *pageCheck) markFreelist(page []byte) bool {
 	if page == nil || u16(page[8:]) != freelistPage {
 		return false
 	}
@@ -156,7 +156,7 @@ func (s *pageCheck) markFreelist(page []byte) bool {
 	}
 
 	for ; count > 0; count, ids = count-1, ids[8:] {
-		if len(ids) < 8 || !s.markUsed(u64(ids)) {
+		if len(ids) < 8 || !c.markUsed(u64(ids)) {
 			return false
 		}
 	}
@@ -165,19 +165,19 @@ func (s *pageCheck) markFreelist(page []byte) bool {
 }
 
 // walk reads a page and all pages below it. It continues after damage.
-func (s *pageCheck) walk(t *bucketWalk, id uint64, depth int) {
-	if page := s.readPage(id, depth); !s.walkBranch(t, page, depth) && !s.walkLeaf(t, page, depth) {
-		s.reportUnreadable(t, fmt.Sprintf("page %d", id))
+func (c *pageCheck) walk(t *bucketWalk, id uint64, depth int) {
+	if page := c.readPage(id, depth); !c.walkBranch(t, page, depth) && !c.walkLeaf(t, page, depth) {
+		c.reportUnreadable(t, fmt.Sprintf("page %d", id))
 	}
 }
 
-func (s *pageCheck) reportUnreadable(t *bucketWalk, part string) {
+func (c *pageCheck) reportUnreadable(t *bucketWalk, part string) {
 	if t.bucketName != "" {
 		part += fmt.Sprintf(" of the table %.40q", t.bucketName)
 	}
-	s.recordFirstProblem("%s is unreadable", part)
-	if s.onUnreadable != nil {
-		s.onUnreadable(t.bucketName)
+	c.recordFirstProblem("%s is unreadable", part)
+	if c.onUnreadable != nil {
+		c.onUnreadable(t.bucketName)
 	}
 }
 
@@ -191,7 +191,7 @@ func elementCount(page []byte, kind uint64) (count uint64, ok bool) {
 	return count, (1+count)*headerSize <= uint64(len(page))
 }
 
-func (s *pageCheck) walkBranch(t *bucketWalk, page []byte, depth int) bool {
+func (c *pageCheck) walkBranch(t *bucketWalk, page []byte, depth int) bool {
 	count, ok := elementCount(page, branchPage)
 	for i := uint64(1); ok && i <= count; i++ {
 		e := page[i*headerSize:]
@@ -200,15 +200,15 @@ func (s *pageCheck) walkBranch(t *bucketWalk, page []byte, depth int) bool {
 			return false
 		}
 		t.lowerBound = append(t.lowerBound[:0], e[start:end]...)
-		if child := u64(e[8:]); !s.tryPostponeLeaf(t, child, depth+1) {
-			s.walk(t, child, depth+1)
+		if child := u64(e[8:]); !c.tryPostponeLeaf(t, child, depth+1) {
+			c.walk(t, child, depth+1)
 		}
 	}
 
 	return ok && count > 0
 }
 
-func (s *pageCheck) walkLeaf(t *bucketWalk, page []byte, depth int) bool {
+func (c *pageCheck) walkLeaf(t *bucketWalk, page []byte, depth int) bool {
 	count, ok := elementCount(page, leafPage)
 	t.leafDepth = cmp.Or(t.leafDepth, depth)
 	for i := uint64(1); ok && i <= count; i++ {
@@ -223,11 +223,11 @@ func (s *pageCheck) walkLeaf(t *bucketWalk, page []byte, depth int) bool {
 		t.lastKey = append(t.lastKey[:0], e[start:middle]...)
 		switch value := e[middle:end]; {
 		case u32(e)&bucketElement != 0:
-			s.walkBucket(&bucketWalk{bucketName: string(t.lastKey)}, value, depth+1)
+			c.walkBucket(&bucketWalk{bucketName: string(t.lastKey)}, value, depth+1)
 		case t.bucketName == "":
 			return false
-		case s.onRecord != nil:
-			s.onRecord(t.bucketName, t.lastKey, value)
+		case c.onRecord != nil:
+			c.onRecord(t.bucketName, t.lastKey, value)
 		}
 	}
 
@@ -236,19 +236,19 @@ func (s *pageCheck) walkLeaf(t *bucketWalk, page []byte, depth int) bool {
 
 // walkBucket reads a bucket. A small bucket is stored inline: its root page number is 0, and its only leaf follows
 // the header.
-func (s *pageCheck) walkBucket(t *bucketWalk, value []byte, depth int) {
+func (c *pageCheck) walkBucket(t *bucketWalk, value []byte, depth int) {
 	switch {
 	case len(value) < headerSize || depth >= maxDepth:
-		s.reportUnreadable(t, "the header")
+		c.reportUnreadable(t, "the header")
 	case u64(value) != 0:
-		s.walk(t, u64(value), depth)
-	case !s.walkLeaf(t, value[headerSize:], depth):
-		s.reportUnreadable(t, "the content")
+		c.walk(t, u64(value), depth)
+	case !c.walkLeaf(t, value[headerSize:], depth):
+		c.reportUnreadable(t, "the content")
 	}
 }
 
-func (t *bucketWalk) isInOrder(key []byte) bool {
-	return bytes.Compare(key, t.lastKey) > 0 && bytes.Compare(key, t.lowerBound) >= 0
+func (w *bucketWalk) isInOrder(key []byte) bool {
+	return bytes.Compare(key, w.lastKey) > 0 && bytes.Compare(key, w.lowerBound) >= 0
 }
 
 func u16(b []byte) uint64 { return uint64(binary.NativeEndian.Uint16(b)) }

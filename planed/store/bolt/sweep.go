@@ -18,8 +18,8 @@ type postponedLeaf struct {
 
 // tryPostponeLeaf tries to queue a child of a branch page for pageCheck.readPostponed to read later, and reports whether it did.
 // t.lowerBound must hold the child's key.
-func (s *pageCheck) tryPostponeLeaf(t *bucketWalk, id uint64, depth int) bool {
-	if !s.inFileOrder || t.bucketName == "" {
+func (c *pageCheck) tryPostponeLeaf(t *bucketWalk, id uint64, depth int) bool {
+	if !c.inFileOrder || t.bucketName == "" {
 		return false
 	}
 
@@ -33,21 +33,21 @@ func (s *pageCheck) tryPostponeLeaf(t *bucketWalk, id uint64, depth int) bool {
 
 	t.lastPostponed = &postponedLeaf{id: id, bucket: t, lowerBound: key}
 	t.lastKey = append(t.lastKey[:0], key...)
-	s.postponed = append(s.postponed, t.lastPostponed)
+	c.postponed = append(c.postponed, t.lastPostponed)
 	return true
 }
 
 // readPostponed reads the postponed leaves in order of their file offsets.
-func (s *pageCheck) readPostponed() {
-	slices.SortFunc(s.postponed, func(a, b *postponedLeaf) int { return cmp.Compare(a.id, b.id) })
-	s.inFileOrder, s.file = false, &readAhead{file: s.file}
+func (c *pageCheck) readPostponed() {
+	slices.SortFunc(c.postponed, func(a, b *postponedLeaf) int { return cmp.Compare(a.id, b.id) })
+	c.inFileOrder, c.file = false, &readAhead{file: c.file}
 	var t bucketWalk
-	for i, p := range s.postponed {
+	for i, p := range c.postponed {
 		t = bucketWalk{bucketName: p.bucket.bucketName, lastKey: t.lastKey[:0], lowerBound: append(t.lowerBound[:0], p.lowerBound...)}
-		if s.walk(&t, p.id, p.bucket.leafDepth); p.upperBound != nil && bytes.Compare(t.lastKey, p.upperBound) >= 0 {
-			s.reportUnreadable(&t, fmt.Sprintf("page %d", p.id))
+		if c.walk(&t, p.id, p.bucket.leafDepth); p.upperBound != nil && bytes.Compare(t.lastKey, p.upperBound) >= 0 {
+			c.reportUnreadable(&t, fmt.Sprintf("page %d", p.id))
 		}
-		s.postponed[i] = nil
+		c.postponed[i] = nil
 	}
 }
 

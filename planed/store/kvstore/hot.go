@@ -82,10 +82,10 @@ type LazyWrite struct {
 }
 
 // fillFromCheckIn fills in the lazy write for a check-in that was accepted and arrived in order.
-func (t *LazyWrite) fillFromCheckIn(versions machine.MaterialVersions, c *machine.CheckIn) {
-	t.UpdatesLastCheckIn = true
-	t.UsedRetiringSetting[1] = c.RotationTargets.URL != 0 && versions.URL != c.RotationTargets.URL && versions.URL >= c.RollingBackVersions.URL
-	t.UsedRetiringSetting[2] = c.RotationTargets.Trust != 0 && versions.Trust != c.RotationTargets.Trust && versions.Trust >= c.RollingBackVersions.Trust
+func (w *LazyWrite) fillFromCheckIn(versions machine.MaterialVersions, c *machine.CheckIn) {
+	w.UpdatesLastCheckIn = true
+	w.UsedRetiringSetting[1] = c.RotationTargets.URL != 0 && versions.URL != c.RotationTargets.URL && versions.URL >= c.RollingBackVersions.URL
+	w.UsedRetiringSetting[2] = c.RotationTargets.Trust != 0 && versions.Trust != c.RotationTargets.Trust && versions.Trust >= c.RollingBackVersions.Trust
 }
 
 // TryFastCheckIn answers the check-ins that change no row: plain, short and refused ones. For any other check-in, "done" is

@@ -31,8 +31,8 @@ type orderSearch struct {
 }
 
 // usesFailureCandidates reports whether the search is for failures, and has no better index.
-func (q *orderSearch) usesFailureCandidates() bool {
-	return q.Failed && q.Machine == "" && q.Batch == ""
+func (s *orderSearch) usesFailureCandidates() bool {
+	return s.Failed && s.Machine == "" && s.Batch == ""
 }
 
 // Orders implements store.Orders.
@@ -80,51 +80,51 @@ func (s *Core) findOrders(ctx context.Context, f store.OrderFilter, by machine.R
 	return q.found, q.cursor, stale, nil
 }
 
-// nextPage searches a limited number of records, and returns the orders that it has added to q.found.
-func (q *orderSearch) nextPage(t Reader) (page []*order.Order, err error) {
-	if q.requester, err = withPersonCreatedAt(t, q.requester); err != nil {
+// nextPage searches a limited number of records, and returns the orders that it has added to s.found.
+func (s *orderSearch) nextPage(t Reader) (page []*order.Order, err error) {
+	if s.requester, err = withPersonCreatedAt(t, s.requester); err != nil {
 		return nil, err
 	}
-	if page, err = q.nextCandidates(t); err != nil {
+	if page, err = s.nextCandidates(t); err != nil {
 		return nil, err
 	}
-	if page, err = q.filterCandidates(t, page); err != nil {
+	if page, err = s.filterCandidates(t, page); err != nil {
 		return nil, err
 	}
 
-	if remaining := q.Limit - len(q.found); len(page) > remaining {
-		q.cursor = page[remaining].SeqNumber + 1
+	if remaining := s.Limit - len(s.found); len(page) > remaining {
+		s.cursor = page[remaining].SeqNumber + 1
 		page = page[:remaining]
 	}
 
-	q.found = append(q.found, page...)
+	s.found = append(s.found, page...)
 	return page, nil
 }
 
 // nextCandidates returns the next orders whose own records match the filter. They lack their extra fields.
-func (q *orderSearch) nextCandidates(t Reader) (page []*order.Order, err error) {
-	own := []byte(`"` + q.requester.Person + `"`)
-	enough := max(q.Limit-len(q.found), minCandidates)
+func (s *orderSearch) nextCandidates(t Reader) (page []*order.Order, err error) {
+	own := []byte(`"` + s.requester.Person + `"`)
+	enough := max(s.Limit-len(s.found), minCandidates)
 	read := 0
-	err = q.eachOrderBelowCursor(t, func(k, v []byte) error {
+	err = s.eachOrderBelowCursor(t, func(k, v []byte) error {
 		if len(page) == enough || read == orderScanLimit {
 			return errStopScan
 		}
 
 		read++
-		q.cursor = binary.BigEndian.Uint64(k)
+		s.cursor = binary.BigEndian.Uint64(k)
 
 		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
 		// match the filter.
-		if v == nil || !bytes.Contains(v, []byte(q.ID)) {
+		if v == nil || !bytes.Contains(v, []byte(s.ID)) {
 			return nil
 		}
 
-		foreign := !q.requester.ManagesAll() && !bytes.Contains(v, own)
+		foreign := !s.requester.ManagesAll() && !bytes.Contains(v, own)
 		if foreign {
 			return nil
 		}
-		if q.Failed && isPlainSuccess(v) {
+		if s.Failed && isPlainSuccess(v) {
 			return nil
 		}
 
@@ -133,12 +133,12 @@ func (q *orderSearch) nextCandidates(t Reader) (page []*order.Order, err error) 
 			return err
 		}
 
-		if o.SubmittedAt.Before(q.SubmittedSince) {
-			q.cursor = 0
+		if o.SubmittedAt.Before(s.SubmittedSince) {
+			s.cursor = 0
 			return errStopScan
 		}
 
-		if q.matches(o) {
+		if s.matches(o) {
 			page = append(page, o)
 		}
 
@@ -148,7 +148,7 @@ func (q *orderSearch) nextCandidates(t Reader) (page []*order.Order, err error) 
 		return page, nil
 	}
 
-	q.cursor = 0
+	s.cursor = 0
 	return page, err
 }
 
@@ -161,31 +161,31 @@ func isPlainSuccess(record []byte) bool {
 // candidates.
 const minCandidates = 64
 
-func (q *orderSearch) matches(o *order.Order) bool {
+func (s *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
-	selected := allows(q.Machine, o.Machine) && allows(q.ID, o.OriginalID()) && allows(q.State, o.StateAt(q.Now))
+	selected := allows(s.Machine, o.Machine) && allows(s.ID, o.OriginalID()) && allows(s.State, o.StateAt(s.Now))
 	if !selected {
 		return false
 	}
-	if q.Failed && !q.countsAsFailed(o) {
+	if s.Failed && !s.countsAsFailed(o) {
 		return false
 	}
-	if q.EndedSince.IsZero() {
+	if s.EndedSince.IsZero() {
 		return true
 	}
 
 	endedAt := cmp.Or(o.EndedAt, o.ExpiresAt)
-	return wire.IsEndedOrderState(o.StateAt(q.Now)) && !endedAt.Before(q.EndedSince)
+	return wire.IsEndedOrderState(o.StateAt(s.Now)) && !endedAt.Before(s.EndedSince)
 }
 
-func (q *orderSearch) countsAsFailed(o *order.Order) bool {
-	missesFiles := q.IncludeMissingFiles && o.LacksFetchedFiles
-	isVoided := q.Unresolved && o.IsVoidedByRestore()
-	return o.Failed(q.Now) || missesFiles || isVoided
+func (s *orderSearch) countsAsFailed(o *order.Order) bool {
+	missesFiles := s.IncludeMissingFiles && o.LacksFetchedFiles
+	isVoided := s.Unresolved && o.IsVoidedByRestore()
+	return o.Failed(s.Now) || missesFiles || isVoided
 }
 
 // filterCandidates attaches the extra fields to candidates, and keeps those that the person may see and that the filter selects.
-func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*order.Order, err error) {
+func (s *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*order.Order, err error) {
 	var keys, retried [][]byte
 	for _, o := range page {
 		keys = append(keys, SeqKey(o.SeqNumber))
@@ -198,14 +198,14 @@ func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*o
 			return nil, err
 		}
 		o.AttachExtra(extra)
-		if q.Failed && extra.RetriedInLaterRound {
+		if s.Failed && extra.RetriedInLaterRound {
 			retried = append(retried, batchOrderKey(extra.BatchNumber, o.Machine))
 		}
 	}
 
 	prefetchIndexedOrders(t, BatchOrders, retried)
 	for _, o := range page {
-		if q.Failed && o.Extra.RetriedInLaterRound {
+		if s.Failed && o.Extra.RetriedInLaterRound {
 			current, err := currentBatchOrder(t, o.Extra.BatchNumber, o.Machine)
 			if err != nil {
 				return nil, err
@@ -215,33 +215,33 @@ func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*o
 			}
 		}
 
-		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
+		named := s.Submitter == "" || s.Submitter == o.Submitter || s.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
 		isStartedRelay := o.Extra.OpensRelay && !o.StartedAt.IsZero()
-		stillMatches := q.matches(o) // only the extra fields show that an order is a relay, which never fails
-		if q.OnlyStartedRelays && !isStartedRelay {
+		stillMatches := s.matches(o) // only the extra fields show that an order is a relay, which never fails
+		if s.OnlyStartedRelays && !isStartedRelay {
 			continue
 		}
-		if named && stillMatches && o.VisibleTo(q.requester) {
+		if named && stillMatches && o.VisibleTo(s.requester) {
 			kept = append(kept, o)
 		}
 	}
 
-	if q.Unresolved {
-		return keepUnresolvedFailures(t, kept, q.Now)
+	if s.Unresolved {
+		return keepUnresolvedFailures(t, kept, s.Now)
 	}
 
 	return kept, nil
 }
 
-// eachOrderBelowCursor calls f for the records below q.cursor that can match the filter, newest first. The value is nil if an index
+// eachOrderBelowCursor calls f for the records below s.cursor that can match the filter, newest first. The value is nil if an index
 // names an order that was deleted.
-func (q *orderSearch) eachOrderBelowCursor(t Reader, f func(key, value []byte) error) error {
-	before := cmp.Or(q.cursor, math.MaxUint64)
-	if q.Machine == "" && q.Batch == "" && !q.usesFailureCandidates() {
+func (s *orderSearch) eachOrderBelowCursor(t Reader, f func(key, value []byte) error) error {
+	before := cmp.Or(s.cursor, math.MaxUint64)
+	if s.Machine == "" && s.Batch == "" && !s.usesFailureCandidates() {
 		return t.Scan(Orders, Range{ReverseBefore: SeqKey(before)}, f)
 	}
 
-	numbers, err := q.orderNumbersFromIndex(t)
+	numbers, err := s.orderNumbersFromIndex(t)
 	if err != nil {
 		return err
 	}
@@ -263,17 +263,17 @@ func (q *orderSearch) eachOrderBelowCursor(t Reader, f func(key, value []byte) e
 }
 
 // orderNumbersFromIndex returns the numbers of the orders of the filter's batch or machine, or of the failure candidates.
-func (q *orderSearch) orderNumbersFromIndex(t Reader) ([]uint64, error) {
+func (s *orderSearch) orderNumbersFromIndex(t Reader) ([]uint64, error) {
 	switch {
-	case q.usesFailureCandidates():
-		return slices.Clone(q.failureCandidates), nil
-	case q.Batch != "":
-		return batchOrderNumbers(t, q.Batch, q.Submitter)
-	case q.ID == "":
-		return indexNumbersWithPrefix(t, OrderIDs, []byte(q.Machine))
+	case s.usesFailureCandidates():
+		return slices.Clone(s.failureCandidates), nil
+	case s.Batch != "":
+		return batchOrderNumbers(t, s.Batch, s.Submitter)
+	case s.ID == "":
+		return indexNumbersWithPrefix(t, OrderIDs, []byte(s.Machine))
 	}
 
-	number := t.Get(OrderIDs, orderIDKey(q.Machine, q.ID))
+	number := t.Get(OrderIDs, orderIDKey(s.Machine, s.ID))
 	if number == nil {
 		return nil, nil
 	}

@@ -430,8 +430,8 @@ type revocations struct {
 	auditDetail                                     map[string]string // further details for the audit log
 }
 
-func (e *revocations) summary() store.PersonChangeResult {
-	return store.PersonChangeResult{EndedSessions: len(e.sessionDigests), RevokedTokens: e.tokenNames, VoidedInvitations: len(e.invitationDigests)}
+func (r *revocations) summary() store.PersonChangeResult {
+	return store.PersonChangeResult{EndedSessions: len(r.sessionDigests), RevokedTokens: r.tokenNames, VoidedInvitations: len(r.invitationDigests)}
 }
 
 // collectRevocations collects a person's sessions for revocation, or only those opened with "key" if it is not empty. If

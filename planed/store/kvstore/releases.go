@@ -197,32 +197,32 @@ func latestVersionOrderNumbers(t Reader) (map[uint64]bool, error) {
 }
 
 // storeReleaseOrder writes the new order of a release, and cancels the orders that it replaces.
-func (n *submission) storeReleaseOrder(o *order.Order, events []audit.Event) error {
-	t := n.tx
-	if n.releaseSinceVersion == 0 {
+func (s *submission) storeReleaseOrder(o *order.Order, events []audit.Event) error {
+	t := s.tx
+	if s.releaseSinceVersion == 0 {
 		r, _, err := getRecord[order.Release](t, Releases, o.Extra.Release.Name)
 		if err != nil {
 			return err
 		}
-		n.releaseSinceVersion = r.SinceVersion
+		s.releaseSinceVersion = r.SinceVersion
 	}
 
-	o.Extra.ReleaseSinceVersion = n.releaseSinceVersion
-	o.Extra.SubmitterRank = order.RankOf(n.requester, o)
-	onDisk := n.machineRows[o.Machine].VersionOnDisk(o.Extra.Release.Name)
+	o.Extra.ReleaseSinceVersion = s.releaseSinceVersion
+	o.Extra.SubmitterRank = order.RankOf(s.requester, o)
+	onDisk := s.machineRows[o.Machine].VersionOnDisk(o.Extra.Release.Name)
 	o.Extra.MachineHadRelease = onDisk != 0
 	o.Extra.RepeatsInstalledVersion = onDisk == o.Extra.Release.Number
-	if o.Extra.SignedBasis != nil && n.About != nil && n.About.Ring != nil {
-		o.Extra.BasisSelector = releasestate.PickOrderSelector(n.About.Ring.Scopes, n.machineRows[o.Machine].Labels, o.Extra.SignedBasis.Urgent)
+	if o.Extra.SignedBasis != nil && s.About != nil && s.About.Ring != nil {
+		o.Extra.BasisSelector = releasestate.PickOrderSelector(s.About.Ring.Scopes, s.machineRows[o.Machine].Labels, o.Extra.SignedBasis.Urgent)
 	}
 
 	t.Put(ReleaseOrders, releaseOrderKey(o.Extra), SeqKey(o.SeqNumber))
-	if err := n.core.putOrderStateChange(t, o, events...); err != nil {
+	if err := s.core.putOrderStateChange(t, o, events...); err != nil {
 		return err
 	}
 
-	t.batchCache.machineRows[o.Machine] = n.machineRows[o.Machine] // saves a query for each order
-	queue, err := t.batchCache.queueWithBatchState(o.Machine, n.now)
+	t.batchCache.machineRows[o.Machine] = s.machineRows[o.Machine] // saves a query for each order
+	queue, err := t.batchCache.queueWithBatchState(o.Machine, s.now)
 	if err != nil {
 		return err
 	}
@@ -230,9 +230,9 @@ func (n *submission) storeReleaseOrder(o *order.Order, events []audit.Event) err
 	// A late order of an earlier version stays until the next claim, so that the answer to this submission is true.
 	replaced := slices.DeleteFunc(queue, func(e order.QueueEntry) bool { return !e.ReplacedByLaterVersion || e.OrderNumber == o.SeqNumber })
 	withdraw := func(old *order.Order) []audit.Event {
-		return old.EndAsCancelled(wire.OrderReplaced, n.requester.AuditActor, n.now)
+		return old.EndAsCancelled(wire.OrderReplaced, s.requester.AuditActor, s.now)
 	}
-	return errors.Join(n.core.changeAndPutOrders(t, replaced, withdraw), n.core.refreshQueueSummary(t, o.Machine))
+	return errors.Join(s.core.changeAndPutOrders(t, replaced, withdraw), s.core.refreshQueueSummary(t, o.Machine))
 }
 
 // dropOutdatedReleaseOrders cancels and unlists the orders that the success of a release's order has outdated.

@@ -74,86 +74,86 @@ func (s *Core) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacing 
 }
 
 // validateAndLoadBatch checks the caller and the batch, and reads what the orders need.
-func (n *submission) validateAndLoadBatch(by machine.Requester, anyPacing bool) (err error) {
-	if n.requester, err = n.tx.verifyCaller(by); err != nil {
+func (s *submission) validateAndLoadBatch(by machine.Requester, anyPacing bool) (err error) {
+	if s.requester, err = s.tx.verifyCaller(by); err != nil {
 		return err
 	}
-	if err := n.identifyKeyOrToken(); err != nil {
-		return err
-	}
-
-	cache := n.core.batchCacheOf(n.tx)
-	if n.batch, err = cache.byID(cmp.Or(n.OriginalSubmitter, by.Person), n.BatchID); err != nil {
+	if err := s.identifyKeyOrToken(); err != nil {
 		return err
 	}
 
-	switch ofColleague := n.OriginalSubmitter != "" && n.OriginalSubmitter != by.Person; {
-	case ofColleague && !n.requester.ManagesAll():
+	cache := s.core.batchCacheOf(s.tx)
+	if s.batch, err = cache.byID(cmp.Or(s.OriginalSubmitter, by.Person), s.BatchID); err != nil {
+		return err
+	}
+
+	switch ofColleague := s.OriginalSubmitter != "" && s.OriginalSubmitter != by.Person; {
+	case ofColleague && !s.requester.ManagesAll():
 		return order.ErrNotYours
-	case ofColleague && n.batch == nil:
+	case ofColleague && s.batch == nil:
 		return store.ErrNotFound
 	case ofColleague: // add to the colleague's batch
-	case n.batch == nil || !n.batch.SubmittedBy(n.requester):
-		n.batch = order.NewBatch(n.BatchSubmission, n.requester, n.now)
+	case s.batch == nil || !s.batch.SubmittedBy(s.requester):
+		s.batch = order.NewBatch(s.BatchSubmission, s.requester, s.now)
 	}
 
 	if anyPacing {
-		n.Pacing = n.batch.Pacing
+		s.Pacing = s.batch.Pacing
 	}
-	if err := n.batch.CheckSubmission(n.BatchSubmission); err != nil {
+	if err := s.batch.CheckSubmission(s.BatchSubmission); err != nil {
 		return err
 	}
-	if err := cache.reconcileInFlight(n.batch, n.now); err != nil {
+	if err := cache.reconcileInFlight(s.batch, s.now); err != nil {
 		return err
 	}
 
-	n.lastOrderNumber = n.tx.Counter(Orders)
-	return n.prefetch()
+	s.lastOrderNumber = s.tx.Counter(Orders)
+	return s.prefetch()
 }
 
 // identifyKeyOrToken finds the token, or the key of the login, with which the person submits.
-func (n *submission) identifyKeyOrToken() error {
-	if n.requester.SessionDigest.IsZero() {
+func (s *submission) identifyKeyOrToken() error {
+	if s.requester.SessionDigest.IsZero() {
 		return nil
 	}
-	session, isSession, err := getRecord[sessionRecord](n.tx, Sessions, n.requester.SessionDigest.Hex())
+	session, isSession, err := getRecord[sessionRecord](s.tx, Sessions, s.requester.SessionDigest.Hex())
 	if isSession {
-		n.keyFingerprint = session.KeyFingerprint
+		s.keyFingerprint = session.KeyFingerprint
 	} else {
-		n.tokenDigest = n.requester.SessionDigest.Hex()
+		s.tokenDigest = s.requester.SessionDigest.Hex()
 	}
 	return err
 }
 
-func (n *submission) prefetch() (err error) {
+func (s *submission) prefetch() (err error) {
 	var machines []string
 	var ids, current [][]byte
-	for _, o := range n.Orders {
+	for _, o := range s.Orders {
 		machines = append(machines, o.MachineID)
 		ids = append(ids, orderIDKey(o.MachineID, o.ID))
-		current = append(current, batchOrderKey(n.batch.FirstOrderNumber, o.MachineID))
+		current = append(current, batchOrderKey(s.batch.FirstOrderNumber, o.MachineID))
 	}
 
-	if n.machineRows, err = n.tx.Machines(machines); err != nil {
+	if s.machineRows, err = s.tx.Machines(machines); err != nil {
 		return err
 	}
 
-	prefetchIndexedOrders(n.tx, OrderIDs, ids)
-	if n.batch.FirstOrderNumber != 0 {
-		prefetchIndexedOrders(n.tx, BatchOrders, current)
+	prefetchIndexedOrders(s.tx, OrderIDs, ids)
+	if s.batch.FirstOrderNumber != 0 {
+		prefetchIndexedOrders(s.tx, BatchOrders, current)
 	}
 
-	keys, err := prefetchQueues(n.tx, slices.DeleteFunc(machines, func(id string) bool { return n.machineRows[id] == nil }))
-	if n.batch.Release != nil || slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.ReplacesDigest != "" }) {
-		n.tx.PrefetchKeys(Orders, keys)
+	keys, err := prefetchQueues(s.tx, slices.DeleteFunc(machines, func(id string) bool { return s.machineRows[id] == nil }))
+	if s.batch.Release != nil || slices.ContainsFunc(s.Orders, func(o wire.OrderSubmission) bool { return o.ReplacesDigest != "" }) {
+		s.tx.PrefetchKeys(Orders, keys)
 	}
 
 	return err
 }
 
 // addOrder stores one order. A refusal is in the result, and has changed nothing.
-func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, error) {
-	r := n.machineRows[sub.MachineID]
+func (s *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, error) {
+	r := s.machineRows[sub.MachineID]
 	switch {
 	case r == nil:
 		return store.OrderResult{Err: store.ErrNotFound}, nil
@@ -161,104 +161,104 @@ func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, err
 		return store.OrderResult{Err: &store.MachineDeletedError{Deleted: r.DeletedView()}}, nil
 	}
 
-	holder, err := orderByID(n.tx, sub.MachineID, sub.ID)
+	holder, err := orderByID(s.tx, sub.MachineID, sub.ID)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return store.OrderResult{}, err
 	}
 
 	if holder != nil {
-		yields, err := n.holderMustYieldID(holder, r)
-		same := holder.ContentDigest == sub.ContentDigest && holder.VisibleTo(n.requester)
+		yields, err := s.holderMustYieldID(holder, r)
+		same := holder.ContentDigest == sub.ContentDigest && holder.VisibleTo(s.requester)
 		switch {
 		case err != nil:
 			return store.OrderResult{}, err
-		case same && !yields, same && holder.StateAt(n.now) == wire.OrderWaiting:
+		case same && !yields, same && holder.StateAt(s.now) == wire.OrderWaiting:
 			return store.OrderResult{Order: holder, AlreadyStored: true}, nil
 		case !yields:
 			return store.OrderResult{Err: order.ErrIDTaken}, nil
 		}
 	}
 
-	previous, err := n.existingBatchOrder(sub.MachineID)
+	previous, err := s.existingBatchOrder(sub.MachineID)
 	if err != nil {
 		return store.OrderResult{}, err
 	}
-	if previous != nil && !n.mayRetry(previous) {
+	if previous != nil && !s.mayRetry(previous) {
 		return store.OrderResult{Err: order.ErrInBatch}, nil
 	}
 
-	o := order.New(sub, n.requester, r.Owner, n.now)
-	o.AssignToSubmitter(n.batch.Submitter, n.requester)
-	o.Extra.SubmitterTokenDigest, o.Extra.SubmitterLoginKey = n.tokenDigest, n.keyFingerprint
+	o := order.New(sub, s.requester, r.Owner, s.now)
+	o.AssignToSubmitter(s.batch.Submitter, s.requester)
+	o.Extra.SubmitterTokenDigest, o.Extra.SubmitterLoginKey = s.tokenDigest, s.keyFingerprint
 
-	err = n.checkLimitsAndEndStale(o)
+	err = s.checkLimitsAndEndStale(o)
 	if errors.As(err, new(*order.QueueFullError)) {
 		return store.OrderResult{Err: err}, nil
 	}
 	if err == nil && holder != nil {
-		err = n.freeOrderID(holder.SeqNumber)
+		err = s.freeOrderID(holder.SeqNumber)
 	}
 	if err == nil && previous != nil {
-		err = n.markRetried(previous.SeqNumber)
+		err = s.markRetried(previous.SeqNumber)
 	}
 	if err != nil {
 		return store.OrderResult{}, err
 	}
 
-	return store.OrderResult{Order: o}, n.storeNewOrder(o, sub.SealedOrder)
+	return store.OrderResult{Order: o}, s.storeNewOrder(o, sub.SealedOrder)
 }
 
 // mayRetry reports whether the submission may replace a machine's earlier order in the same batch.
-func (n *submission) mayRetry(previous *order.Order) bool {
-	return n.RetryRound > previous.Extra.RetryRound && wire.IsEndedOrderState(previous.StateAt(n.now))
+func (s *submission) mayRetry(previous *order.Order) bool {
+	return s.RetryRound > previous.Extra.RetryRound && wire.IsEndedOrderState(previous.StateAt(s.now))
 }
 
 // existingBatchOrder returns the order that the batch has for a machine, or nil.
-func (n *submission) existingBatchOrder(machine string) (*order.Order, error) {
-	if n.batch.FirstOrderNumber == 0 {
+func (s *submission) existingBatchOrder(machine string) (*order.Order, error) {
+	if s.batch.FirstOrderNumber == 0 {
 		return nil, nil
 	}
-	return currentBatchOrder(n.tx, n.batch.FirstOrderNumber, machine)
+	return currentBatchOrder(s.tx, s.batch.FirstOrderNumber, machine)
 }
 
 // holderMustYieldID reports whether an order gives up its ID to this submission.
-func (n *submission) holderMustYieldID(holder *order.Order, r *machine.Row) (bool, error) {
-	if holder.SubmittedBy(n.requester) {
+func (s *submission) holderMustYieldID(holder *order.Order, r *machine.Row) (bool, error) {
+	if holder.SubmittedBy(s.requester) {
 		return false, nil
 	}
 
 	var trusted order.TrustedSubmitters
 	for _, fingerprint := range r.Reported.Signers {
-		key, _, err := getRecord[keyRecord](n.tx, Keys, fingerprint)
+		key, _, err := getRecord[keyRecord](s.tx, Keys, fingerprint)
 		if err != nil {
 			return false, err
 		}
-		if key.Person == holder.Submitter && holder.Submitter != n.requester.Person {
+		if key.Person == holder.Submitter && holder.Submitter != s.requester.Person {
 			trusted.IDHolderTrusted = true
 		}
-		trusted.NewcomerTrusted = trusted.NewcomerTrusted || key.Person == n.requester.Person
+		trusted.NewcomerTrusted = trusted.NewcomerTrusted || key.Person == s.requester.Person
 	}
 
-	return holder.MustYieldID(n.requester, trusted, n.now), nil
+	return holder.MustYieldID(s.requester, trusted, s.now), nil
 }
 
 // isRoundClosed reports whether the orders of this submission are stored as cancelled.
-func (n *submission) isRoundClosed() bool {
-	return n.batch.ClosedState != "" && n.RetryRound <= n.batch.RetryRound
+func (s *submission) isRoundClosed() bool {
+	return s.batch.ClosedState != "" && s.RetryRound <= s.batch.RetryRound
 }
 
 // checkLimitsAndEndStale checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
 // replaces.
-func (n *submission) checkLimitsAndEndStale(o *order.Order) error {
-	all, err := OpenOrdersOf(n.tx, o.Machine)
+func (s *submission) checkLimitsAndEndStale(o *order.Order) error {
+	all, err := OpenOrdersOf(s.tx, o.Machine)
 	if err != nil {
 		return err
 	}
 
 	var queue, over []order.QueueEntry
-	usage := n.tx.QueueUsage(o.Submitter)
+	usage := s.tx.QueueUsage(o.Submitter)
 	for _, e := range all {
-		if !e.Expired(n.now) {
+		if !e.Expired(s.now) {
 			queue = append(queue, e)
 			continue
 		}
@@ -270,84 +270,84 @@ func (n *submission) checkLimitsAndEndStale(o *order.Order) error {
 	}
 
 	var replaced []order.QueueEntry
-	if !n.isRoundClosed() {
-		if replaced, err = order.CheckLimitsAndReplaced(queue, o, n.requester, usage); err != nil {
+	if !s.isRoundClosed() {
+		if replaced, err = order.CheckLimitsAndReplaced(queue, o, s.requester, usage); err != nil {
 			return err
 		}
 	}
 
 	return errors.Join(
-		n.core.changeAndPutOrders(n.tx, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
-		n.core.changeAndPutOrders(n.tx, replaced, func(old *order.Order) []audit.Event {
-			return old.EndWithoutReport(wire.OrderReplaced, n.requester.AuditActor, n.now)
+		s.core.changeAndPutOrders(s.tx, over, func(old *order.Order) []audit.Event { return old.Expire(s.now) }),
+		s.core.changeAndPutOrders(s.tx, replaced, func(old *order.Order) []audit.Event {
+			return old.EndWithoutReport(wire.OrderReplaced, s.requester.AuditActor, s.now)
 		}))
 }
 
 // endIfWaiting reads an order that must make way, and ends it if it still waits. Afterwards, its batch knows that it has ended.
-func (n *submission) endIfWaiting(number uint64) (*order.Order, error) {
-	o, err := orderByNumberKey(n.tx, SeqKey(number))
+func (s *submission) endIfWaiting(number uint64) (*order.Order, error) {
+	o, err := orderByNumberKey(s.tx, SeqKey(number))
 	switch {
 	case err != nil:
 		return nil, err
 	case !o.Ended():
-		return o, n.core.putOrderStateChange(n.tx, o, o.EndAsCancelled(wire.OrderIDTaken, n.requester.AuditActor, n.now)...)
+		return o, s.core.putOrderStateChange(s.tx, o, o.EndAsCancelled(wire.OrderIDTaken, s.requester.AuditActor, s.now)...)
 	case o.IsBatchCountStale():
-		return o, n.core.putOrderStateChange(n.tx, o)
+		return o, s.core.putOrderStateChange(s.tx, o)
 	}
 	return o, nil
 }
 
 // freeOrderID frees the ID of another person's order. The record stays, so that its submitter can see what has happened.
-func (n *submission) freeOrderID(number uint64) error {
-	o, err := n.endIfWaiting(number)
+func (s *submission) freeOrderID(number uint64) error {
+	o, err := s.endIfWaiting(number)
 	if err != nil {
 		return err
 	}
 	o.RenameToFreeID()
-	n.tx.putOrderAndExtra(o)
-	return n.tx.Put(OrderIDs, orderIDKey(o.Machine, o.ID), SeqKey(number))
+	s.tx.putOrderAndExtra(o)
+	return s.tx.Put(OrderIDs, orderIDKey(o.Machine, o.ID), SeqKey(number))
 }
 
-func (n *submission) markRetried(number uint64) error {
-	o, err := n.endIfWaiting(number)
+func (s *submission) markRetried(number uint64) error {
+	o, err := s.endIfWaiting(number)
 	if err != nil {
 		return err
 	}
 	o.Extra.RetriedInLaterRound = true
-	n.tx.putExtra(number, o.Extra)
+	s.tx.putExtra(number, o.Extra)
 	return nil
 }
 
 // storeNewOrder writes a new order, and creates the batch if this is its first one.
-func (n *submission) storeNewOrder(o *order.Order, sealed []byte) error {
-	t := n.tx
-	n.lastOrderNumber++
-	o.SeqNumber = n.lastOrderNumber
+func (s *submission) storeNewOrder(o *order.Order, sealed []byte) error {
+	t := s.tx
+	s.lastOrderNumber++
+	o.SeqNumber = s.lastOrderNumber
 	number := SeqKey(o.SeqNumber)
-	if n.batch.FirstOrderNumber == 0 {
-		n.batch.FirstOrderNumber = o.SeqNumber
-		t.batchCache.batches[o.SeqNumber] = n.batch
-		t.Put(BatchIDs, batchIDKey(o.Submitter, n.BatchID), number)
+	if s.batch.FirstOrderNumber == 0 {
+		s.batch.FirstOrderNumber = o.SeqNumber
+		t.batchCache.batches[o.SeqNumber] = s.batch
+		t.Put(BatchIDs, batchIDKey(o.Submitter, s.BatchID), number)
 		t.PrefetchPrefixes(BatchOrders, [][]byte{number})
-		if err := t.putAboutAndRelease(n.batch, n.About); err != nil {
+		if err := t.putAboutAndRelease(s.batch, s.About); err != nil {
 			return err
 		}
 	}
 
-	targetKey := batchOrderKey(n.batch.FirstOrderNumber, o.Machine)
-	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, targetKey) != nil, n.requester)
-	events = append(events, o.SubmittedEvent(n.requester))
+	targetKey := batchOrderKey(s.batch.FirstOrderNumber, o.Machine)
+	events := s.batch.Add(o, s.BatchSubmission, t.Get(BatchOrders, targetKey) != nil, s.requester)
+	events = append(events, o.SubmittedEvent(s.requester))
 	t.Put(BatchOrders, targetKey, number)
 	t.Put(OrderIDs, orderIDKey(o.Machine, o.ID), number)
-	if n.batch.ClosedState == "" {
+	if s.batch.ClosedState == "" {
 		t.Put(sealedOrderTable(o), number, sealed)
 	} else {
-		events = append(events, n.batch.WithdrawAfterClose(o, n.now)...)
+		events = append(events, s.batch.WithdrawAfterClose(o, s.now)...)
 	}
 
 	if o.Extra.Release != nil {
-		return n.storeReleaseOrder(o, events)
+		return s.storeReleaseOrder(o, events)
 	}
 
-	return errors.Join(n.core.putOrderStateChange(t, o, events...), n.core.refreshQueueSummary(t, o.Machine))
+	return errors.Join(s.core.putOrderStateChange(t, o, events...), s.core.refreshQueueSummary(t, o.Machine))
 }

@@ -57,45 +57,45 @@ func orderStampOf(key, record []byte) orderStamp {
 
 // refreshAndList returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were
 // cleared since.
-func (s *failureCandidates) refreshAndList(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
+func (c *failureCandidates) refreshAndList(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
 	// If the caller gives up during the first scan, the next caller must not have to begin again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanTimeout)
 	defer cancel()
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	if err := s.resetIfStale(ctx, backend); err != nil {
+	if err := c.resetIfStale(ctx, backend); err != nil {
 		return nil, err
 	}
 
 	if recheck {
-		if err := s.dropNonFailures(ctx, backend); err != nil {
+		if err := c.dropNonFailures(ctx, backend); err != nil {
 			return nil, err
 		}
 	}
 
-	err := s.scanNewOrders(ctx, backend)
-	return slices.Clone(s.orderNumbers), err
+	err := c.scanNewOrders(ctx, backend)
+	return slices.Clone(c.orderNumbers), err
 }
 
-func (s *failureCandidates) resetIfStale(ctx context.Context, backend Backend) error {
-	key := SeqKey(s.scannedThrough.number)
+func (c *failureCandidates) resetIfStale(ctx context.Context, backend Backend) error {
+	key := SeqKey(c.scannedThrough.number)
 	stored, err := RunWithResult(ctx, backend.View, func(t Reader) (orderStamp, error) { return orderStampOf(key, t.Get(Orders, key)), nil })
 	if err != nil {
 		return err
 	}
-	if opened := backend.Epoch().StoreOpenedAt; stored.number == 0 || stored != s.scannedThrough || !opened.Equal(s.storeOpenedAt) {
-		s.scannedThrough = orderStamp{}
-		s.orderNumbers = nil
-		s.storeOpenedAt = opened
+	if opened := backend.Epoch().StoreOpenedAt; stored.number == 0 || stored != c.scannedThrough || !opened.Equal(c.storeOpenedAt) {
+		c.scannedThrough = orderStamp{}
+		c.orderNumbers = nil
+		c.storeOpenedAt = opened
 	}
 	return nil
 }
 
-func (s *failureCandidates) dropNonFailures(ctx context.Context, backend Backend) error {
+func (c *failureCandidates) dropNonFailures(ctx context.Context, backend Backend) error {
 	var kept []uint64
-	for keys := range slices.Chunk(numberKeys(s.orderNumbers), orderScanLimit) {
+	for keys := range slices.Chunk(numberKeys(c.orderNumbers), orderScanLimit) {
 		err := backend.View(ctx, func(t Reader) error {
 			t.PrefetchKeys(Orders, keys)
 			for _, key := range keys {
@@ -110,20 +110,20 @@ func (s *failureCandidates) dropNonFailures(ctx context.Context, backend Backend
 		}
 	}
 
-	s.orderNumbers = kept
+	c.orderNumbers = kept
 	return nil
 }
 
-// scanNewOrders reads the orders after s.scannedThrough, the newest first.
-func (s *failureCandidates) scanNewOrders(ctx context.Context, backend Backend) error {
-	scan := failureCandidateScan{afterOrderNumber: s.scannedThrough.number, beforeOrderNumber: math.MaxUint64, newestOrder: s.scannedThrough, hasMore: true}
+// scanNewOrders reads the orders after c.scannedThrough, the newest first.
+func (c *failureCandidates) scanNewOrders(ctx context.Context, backend Backend) error {
+	scan := failureCandidateScan{afterOrderNumber: c.scannedThrough.number, beforeOrderNumber: math.MaxUint64, newestOrder: c.scannedThrough, hasMore: true}
 	for scan.hasMore {
 		if err := backend.View(ctx, scan.scanNextChunk); err != nil {
 			return err
 		}
 	}
-	s.scannedThrough = scan.newestOrder
-	s.orderNumbers = append(s.orderNumbers, scan.candidateNumbers...)
+	c.scannedThrough = scan.newestOrder
+	c.orderNumbers = append(c.orderNumbers, scan.candidateNumbers...)
 	return nil
 }
 

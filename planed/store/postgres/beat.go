@@ -45,11 +45,11 @@ type attemptResult struct {
 
 // recentErr returns the error of the last attempt, or nil if that attempt is more than a few seconds old. Errors
 // expire so that an idle replica does not keep reporting an old failure.
-func (o attemptResult) recentErr() error {
-	if time.Since(o.at) > roundTripTimeout+time.Second {
+func (r attemptResult) recentErr() error {
+	if time.Since(r.at) > roundTripTimeout+time.Second {
 		return nil
 	}
-	return o.err
+	return r.err
 }
 
 func (st *dbStatus) recordAttempt(o *attemptResult, err error) {

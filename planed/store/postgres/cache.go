@@ -30,13 +30,13 @@ type submitterQueueUsage struct {
 	submitter string
 }
 
-func (h *submitterQueueUsage) add(submitter string, size int64) {
-	if h == nil {
+func (u *submitterQueueUsage) add(submitter string, size int64) {
+	if u == nil {
 		return
 	}
-	h.PlaneBytes += size
-	if submitter == h.submitter {
-		h.SubmitterBytes += size
+	u.PlaneBytes += size
+	if submitter == u.submitter {
+		u.SubmitterBytes += size
 	}
 }
 
@@ -51,36 +51,36 @@ func (c *operationCache) forTable(table kvstore.Table) *tableCache {
 }
 
 // loadedKeySetsCovering returns the key sets of the known prefixes of a key.
-func (r *tableCache) loadedKeySetsCovering(key []byte) (sets []map[string]bool) {
-	for n := 1; n <= len(key) && len(r.keysByLoadedPrefix) > 0; n++ {
-		if set := r.keysByLoadedPrefix[string(key[:n])]; set != nil {
+func (c *tableCache) loadedKeySetsCovering(key []byte) (sets []map[string]bool) {
+	for n := 1; n <= len(key) && len(c.keysByLoadedPrefix) > 0; n++ {
+		if set := c.keysByLoadedPrefix[string(key[:n])]; set != nil {
 			sets = append(sets, set)
 		}
 	}
 	return sets
 }
 
-func (r *tableCache) get(key []byte) (value []byte, known bool) {
-	value, known = r.values[string(key)]
-	return value, known || len(r.loadedKeySetsCovering(key)) > 0
+func (c *tableCache) get(key []byte) (value []byte, known bool) {
+	value, known = c.values[string(key)]
+	return value, known || len(c.loadedKeySetsCovering(key)) > 0
 }
 
-func (r *tableCache) set(key, value []byte) {
-	r.values[string(key)] = value
-	for _, set := range r.loadedKeySetsCovering(key) {
+func (c *tableCache) set(key, value []byte) {
+	c.values[string(key)] = value
+	for _, set := range c.loadedKeySetsCovering(key) {
 		set[string(key)] = true
 	}
 }
 
 // scanIfCached does what tx.Scan does if the range is a known prefix. Otherwise, "done" is false.
-func (r *tableCache) scanIfCached(in kvstore.Range, f func(key, value []byte) error) (done bool, err error) {
-	set := r.keysByLoadedPrefix[string(in.Prefix)]
+func (c *tableCache) scanIfCached(in kvstore.Range, f func(key, value []byte) error) (done bool, err error) {
+	set := c.keysByLoadedPrefix[string(in.Prefix)]
 	if set == nil {
 		return false, nil
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(set)) {
-		value := r.values[key]
+		value := c.values[key]
 		if value == nil {
 			continue
 		}

@@ -41,8 +41,8 @@ type dbError struct {
 	isPermanent bool   // retrying later will not help
 }
 
-func (f *dbError) Error() string   { return f.cause.Error() }
-func (f *dbError) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
+func (e *dbError) Error() string   { return e.cause.Error() }
+func (e *dbError) Unwrap() []error { return []error{store.ErrStorage, e.cause} }
 
 // remedies holds advice for the usual mistakes in a new database, by SQLSTATE.
 var remedies = map[string]string{

@@ -65,19 +65,19 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p queueOpt
 }
 
 // gatherGroup waits for a job, and collects more until the given time. It refuses jobs that have waited too long.
-func (l *jobQueue[T]) gatherGroup(ctx context.Context, until time.Time) (group []*job[T]) {
+func (q *jobQueue[T]) gatherGroup(ctx context.Context, until time.Time) (group []*job[T]) {
 	// Sleeping in steps is cheaper than waking up for each job.
-	wantsMore := func() bool { return l.alwaysDelay || len(l.jobs) < l.maxGroup }
+	wantsMore := func() bool { return q.alwaysDelay || len(q.jobs) < q.maxGroup }
 	for time.Until(until) > 0 && wantsMore() {
-		time.Sleep(min(time.Until(until), l.gatherDelay/4))
+		time.Sleep(min(time.Until(until), q.gatherDelay/4))
 	}
 
-	canTakeQueued := func() bool { return len(group) < l.maxGroup && len(l.jobs) > 0 }
+	canTakeQueued := func() bool { return len(group) < q.maxGroup && len(q.jobs) > 0 }
 	for len(group) == 0 || canTakeQueued() {
 		select {
 		case <-ctx.Done():
 			return group
-		case j := <-l.jobs:
+		case j := <-q.jobs:
 			if time.Since(j.queuedAt) < roundTripTimeout && j.ctx.Err() == nil {
 				group = append(group, j)
 			} else {
@@ -92,10 +92,10 @@ func (l *jobQueue[T]) gatherGroup(ctx context.Context, until time.Time) (group [
 
 // submitAndWait queues a job and waits for its result. Cancelling ctx ends the wait, but does not stop a job that has
 // already started.
-func (l *jobQueue[T]) submitAndWait(ctx context.Context, work T) error {
+func (q *jobQueue[T]) submitAndWait(ctx context.Context, work T) error {
 	j := &job[T]{payload: work, ctx: ctx, queuedAt: time.Now(), done: make(chan struct{})}
 	select {
-	case l.jobs <- j:
+	case q.jobs <- j:
 	default:
 		return store.ErrBusy
 	}
@@ -103,7 +103,7 @@ func (l *jobQueue[T]) submitAndWait(ctx context.Context, work T) error {
 	select {
 	case <-j.done:
 		return j.err
-	case <-l.workerDone:
+	case <-q.workerDone:
 		return store.ErrClosed
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", store.ErrBusy, ctx.Err())

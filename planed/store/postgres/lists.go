@@ -29,91 +29,91 @@ type selectionSQLBuilder struct {
 }
 
 // intParam and textParam add an argument and return its placeholder.
-func (q *selectionSQLBuilder) intParam(n int64) string   { return q.addParam(n, "bigint") }
-func (q *selectionSQLBuilder) textParam(s string) string { return q.addParam([]byte(s), "bytea") }
+func (ss *selectionSQLBuilder) intParam(n int64) string   { return ss.addParam(n, "bigint") }
+func (ss *selectionSQLBuilder) textParam(s string) string { return ss.addParam([]byte(s), "bytea") }
 
-func (q *selectionSQLBuilder) addParam(v any, kind string) string {
-	q.params = append(q.params, v)
-	return fmt.Sprintf("$%d::%s", len(q.params), kind)
+func (ss *selectionSQLBuilder) addParam(v any, kind string) string {
+	ss.params = append(ss.params, v)
+	return fmt.Sprintf("$%d::%s", len(ss.params), kind)
 }
 
-func (q *selectionSQLBuilder) hasPrefixSQL(column, prefix string) string {
-	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, q.textParam(prefix), q.textParam(string(prefixEnd([]byte(prefix)))))
+func (ss *selectionSQLBuilder) hasPrefixSQL(column, prefix string) string {
+	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, ss.textParam(prefix), ss.textParam(string(prefixEnd([]byte(prefix)))))
 }
 
 // encodedStateSQL returns an SQL expression that computes a machine's encoded state (see presences). The expression must
 // give the same presence as machine.Policy.Presence.
-func (q *selectionSQLBuilder) encodedStateSQL() string {
+func (ss *selectionSQLBuilder) encodedStateSQL() string {
 	const presence = "CASE WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END"
-	common := q.presenceCutoffs(q.Policy)
+	common := ss.presenceCutoffs(ss.Policy)
 	var byMinutes [len(common)][]int64
 	for own := machine.OwnInterval(1); own <= machine.MaxOwnInterval; own++ {
-		for i, cutoff := range q.presenceCutoffs(q.Policy.WithOwnInterval(own)) {
+		for i, cutoff := range ss.presenceCutoffs(ss.Policy.WithOwnInterval(own)) {
 			byMinutes[i] = append(byMinutes[i], cutoff)
 		}
 	}
 
 	own := func(i int) string {
-		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.addParam(byMinutes[i], "bigint[]"), kvstore.SummaryIntervalOffset)
+		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", ss.addParam(byMinutes[i], "bigint[]"), kvstore.SummaryIntervalOffset)
 	}
 	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", kvstore.SummaryIntervalOffset,
 		fmt.Sprintf(presence, own(0), own(1), own(2)),
-		fmt.Sprintf(presence, q.intParam(common[0]), q.intParam(common[1]), q.intParam(common[2])))
+		fmt.Sprintf(presence, ss.intParam(common[0]), ss.intParam(common[1]), ss.intParam(common[2])))
 }
 
 // presenceCutoffs returns three times. Under the policy p, a machine is present if its last check-in is between the first two,
 // or not before the third.
-func (q *selectionSQLBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
+func (ss *selectionSQLBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
 	// first returns the earliest check-in time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {
 		return from + int64(sort.Search(int(to-from), func(n int) bool {
-			presence, _ := p.Presence(time.UnixMicro(from+int64(n)), q.Now, q.epoch)
+			presence, _ := p.Presence(time.UnixMicro(from+int64(n)), ss.Now, ss.epoch)
 			return presence == wire.Present
 		}))
 	}
 	// If the clock was set back, check-in times can lie far in the future. Compute a separate cutoff for those times.
-	future := max(0, q.Now.Add(p.AbsenceTimeout()).UnixMicro())
+	future := max(0, ss.Now.Add(p.AbsenceTimeout()).UnixMicro())
 	return [3]int64{first(0, future), future, first(future+1, 1<<60)}
 }
 
 // fromWhereSQL returns the FROM and WHERE clauses. The server drops the join if the query uses no column from the "seen"
 // table.
-func (q *selectionSQLBuilder) fromWhereSQL() string {
+func (ss *selectionSQLBuilder) fromWhereSQL() string {
 	where := []string{"deleted_at = 0"}
-	for _, c := range [][2]string{{"name = %s", q.Name}, {"owner = %s", q.Owner}, {"version = %s", q.AgentVersion}, {"%s = ANY(blockers)", q.Blocker}} {
+	for _, c := range [][2]string{{"name = %s", ss.Name}, {"owner = %s", ss.Owner}, {"version = %s", ss.AgentVersion}, {"%s = ANY(blockers)", ss.Blocker}} {
 		if c[1] != "" {
-			where = append(where, fmt.Sprintf(c[0], q.textParam(c[1])))
+			where = append(where, fmt.Sprintf(c[0], ss.textParam(c[1])))
 		}
 	}
 
-	if q.NamePrefix != "" {
-		where = append(where, q.hasPrefixSQL("name", q.NamePrefix))
+	if ss.NamePrefix != "" {
+		where = append(where, ss.hasPrefixSQL("name", ss.NamePrefix))
 	}
-	if q.NameOrIDPrefix != "" {
-		where = append(where, "("+q.hasPrefixSQL("name", q.NameOrIDPrefix)+" OR "+q.hasPrefixSQL("id", q.NameOrIDPrefix)+")")
+	if ss.NameOrIDPrefix != "" {
+		where = append(where, "("+ss.hasPrefixSQL("name", ss.NameOrIDPrefix)+" OR "+ss.hasPrefixSQL("id", ss.NameOrIDPrefix)+")")
 	}
 
 	labels := map[bool][][]byte{}
-	for _, l := range q.Labels {
+	for _, l := range ss.Labels {
 		labels[l.Negated] = append(labels[l.Negated], []byte(l.Key+"="+l.Value))
 	}
 
 	if must := labels[false]; must != nil {
-		where = append(where, "labels @> "+q.addParam(must, "bytea[]"))
+		where = append(where, "labels @> "+ss.addParam(must, "bytea[]"))
 	}
 	if not := labels[true]; not != nil {
-		where = append(where, "NOT (labels && "+q.addParam(not, "bytea[]")+")")
+		where = append(where, "NOT (labels && "+ss.addParam(not, "bytea[]")+")")
 	}
 
 	all, states := int(machine.TraitsLimit)*len(presences), []int{}
 	for n := range all {
-		if q.MatchesState(decodeMachineState(n)) {
+		if ss.MatchesState(decodeMachineState(n)) {
 			states = append(states, n)
 		}
 	}
 
 	if len(states) < all {
-		where = append(where, q.encodedStateSQL()+" = ANY("+q.addParam(states, "bigint[]")+")")
+		where = append(where, ss.encodedStateSQL()+" = ANY("+ss.addParam(states, "bigint[]")+")")
 	}
 
 	return " FROM machine LEFT JOIN seen USING (id) WHERE " + strings.Join(where, " AND ")

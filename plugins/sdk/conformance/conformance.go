@@ -98,43 +98,43 @@ type auditingHost struct {
 	deniedCommands []string
 }
 
-func (w *auditingHost) countCall() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.callCount++
+func (h *auditingHost) countCall() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.callCount++
 }
 
-func (w *auditingHost) Facts(ctx context.Context) (sdk.Facts, error) {
-	f, err := w.Host.Facts(ctx)
-	f.Phase = w.phase
+func (h *auditingHost) Facts(ctx context.Context) (sdk.Facts, error) {
+	f, err := h.Host.Facts(ctx)
+	f.Phase = h.phase
 	return f, err
 }
 
-func (w *auditingHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
-	w.countCall()
-	needsConfirmation := c.AsRoot || len(c.Stdin) > 0 || !w.pluginDesc.Allows(c.Argv)
-	if w.phase == sdk.PhaseUnconfirmed && needsConfirmation {
-		w.mu.Lock()
-		w.deniedCommands = append(w.deniedCommands, fmt.Sprintf("%q", c.Argv))
-		w.mu.Unlock()
+func (h *auditingHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
+	h.countCall()
+	needsConfirmation := c.AsRoot || len(c.Stdin) > 0 || !h.pluginDesc.Allows(c.Argv)
+	if h.phase == sdk.PhaseUnconfirmed && needsConfirmation {
+		h.mu.Lock()
+		h.deniedCommands = append(h.deniedCommands, fmt.Sprintf("%q", c.Argv))
+		h.mu.Unlock()
 		return sdk.Result{}, sdk.ErrDenied
 	}
-	return w.Host.Run(ctx, c)
+	return h.Host.Run(ctx, c)
 }
 
-func (w *auditingHost) Statfs(ctx context.Context, p string) (sdk.FSStat, error) {
-	w.countCall()
-	return w.Host.Statfs(ctx, p)
+func (h *auditingHost) Statfs(ctx context.Context, p string) (sdk.FSStat, error) {
+	h.countCall()
+	return h.Host.Statfs(ctx, p)
 }
 
-func (w *auditingHost) ReadFile(ctx context.Context, p string, limit int) ([]byte, bool, error) {
-	w.countCall()
-	return w.Host.ReadFile(ctx, p, limit)
+func (h *auditingHost) ReadFile(ctx context.Context, p string, limit int) ([]byte, bool, error) {
+	h.countCall()
+	return h.Host.ReadFile(ctx, p, limit)
 }
 
-func (w *auditingHost) Stat(ctx context.Context, p string) (sdk.FileInfo, error) {
-	w.countCall()
-	return w.Host.Stat(ctx, p)
+func (h *auditingHost) Stat(ctx context.Context, p string) (sdk.FileInfo, error) {
+	h.countCall()
+	return h.Host.Stat(ctx, p)
 }
 
 // unreachableHost is a Host whose connection to the machine is lost. Only Facts still works.

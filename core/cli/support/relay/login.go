@@ -22,7 +22,7 @@ func needsLogin(err error) bool {
 }
 
 // shouldOfferLogin reports whether a new login would fix an error, and a person can agree to it.
-func (m *opener) shouldOfferLogin(ctx context.Context, c *factory.Call, err error) bool {
+func (o *opener) shouldOfferLogin(ctx context.Context, c *factory.Call, err error) bool {
 	return needsLogin(err) && fanout.SelectedMachines(ctx) == nil && canOfferLogin(c)
 }
 
@@ -31,31 +31,31 @@ func canOfferLogin(c *factory.Call) bool {
 }
 
 // retryAfterLogin calls try(). If only the login is missing, it offers to log in, and tries again.
-func (m *opener) retryAfterLogin(ctx context.Context, c *factory.Call, try func() error) error {
+func (o *opener) retryAfterLogin(ctx context.Context, c *factory.Call, try func() error) error {
 	if canOfferLogin(c) && fanout.SelectedMachines(ctx) == nil {
 		c.Factory.SkipLoginOffer()
 	}
-	if err := try(); !m.shouldOfferLogin(ctx, c, err) || !m.userAgreesToLogin(ctx, c.Call) {
+	if err := try(); !o.shouldOfferLogin(ctx, c, err) || !o.userAgreesToLogin(ctx, c.Call) {
 		return err
 	}
 
 	err := c.Factory.RenewLogin()
-	m.userAgreedToLogin.Store(reach.IsAgentUnreachable(err))
+	o.userAgreedToLogin.Store(reach.IsAgentUnreachable(err))
 	if err != nil {
 		return err
 	}
 
-	m.resetFailuresAndClient()
+	o.resetFailuresAndClient()
 	return try()
 }
 
 const loginReason, loginAction = "your login has expired", "log in again"
 
-func (m *opener) userAgreesToLogin(ctx context.Context, c *command.Call) bool {
-	if m.userAgreedToLogin.Load() {
+func (o *opener) userAgreesToLogin(ctx context.Context, c *command.Call) bool {
+	if o.userAgreedToLogin.Load() {
 		return true
 	}
-	if person := m.attendingUser.Load(); person != nil {
+	if person := o.attendingUser.Load(); person != nil {
 		return (*person).Confirm(ctx, loginReason, loginAction)
 	}
 	return confirmLogin(ctx, c)
@@ -66,20 +66,20 @@ func confirmLogin(ctx context.Context, c *command.Call) bool {
 	return yes
 }
 
-func (m *opener) connectRelayWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *relayTarget, err error) {
-	err = m.retryAfterLogin(ctx, c, func() (err error) {
-		t, err = m.connectRelay(ctx, c, machine)
+func (o *opener) connectRelayWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *relayTarget, err error) {
+	err = o.retryAfterLogin(ctx, c, func() (err error) {
+		t, err = o.connectRelay(ctx, c, machine)
 		return err
 	})
 	return t, err
 }
 
-func (m *opener) findWithLogin(ctx context.Context, c *factory.Call, word string) (machine lookup.Machine, err error) {
-	if !m.wantsRelay(ctx, c, lookup.Machine{}) {
-		return m.find(ctx, c, word)
+func (o *opener) findWithLogin(ctx context.Context, c *factory.Call, word string) (machine lookup.Machine, err error) {
+	if !o.wantsRelay(ctx, c, lookup.Machine{}) {
+		return o.find(ctx, c, word)
 	}
-	err = m.retryAfterLogin(ctx, c, func() (err error) {
-		machine, err = m.find(ctx, c, word)
+	err = o.retryAfterLogin(ctx, c, func() (err error) {
+		machine, err = o.find(ctx, c, word)
 		return err
 	})
 	return machine, err

@@ -46,43 +46,43 @@ func newReconnectingTarget(m *opener, first *relayTarget) *reconnectingTarget {
 }
 
 // Relayed marks the target for reach.IsRelayed.
-func (l *reconnectingTarget) Relayed() {}
+func (rt *reconnectingTarget) Relayed() {}
 
 // AnnouncedWait is called by reach.AnnouncedRelayWait.
-func (l *reconnectingTarget) AnnouncedWait() bool { return l.opener.hasAnnouncedWait.Load() }
+func (rt *reconnectingTarget) AnnouncedWait() bool { return rt.opener.hasAnnouncedWait.Load() }
 
 // ConnState is called by agentclient.ConnStateOf.
-func (l *reconnectingTarget) ConnState(ctx context.Context) wire.SSHConnState {
-	return agentclient.ConnStateOf(ctx, l.current.Load().Target)
+func (rt *reconnectingTarget) ConnState(ctx context.Context) wire.SSHConnState {
+	return agentclient.ConnStateOf(ctx, rt.current.Load().Target)
 }
 
 // RoundTrip implements agentclient.LaneDialer.
-func (l *reconnectingTarget) RoundTrip() time.Duration {
-	if d, has := l.current.Load().Target.(agentclient.LaneDialer); has {
+func (rt *reconnectingTarget) RoundTrip() time.Duration {
+	if d, has := rt.current.Load().Target.(agentclient.LaneDialer); has {
 		return d.RoundTrip()
 	}
 	return 0
 }
 
 // DialLane implements agentclient.LaneDialer.
-func (l *reconnectingTarget) DialLane(ctx context.Context, connection int) (net.Conn, error) {
-	return l.current.Load().Target.(agentclient.LaneDialer).DialLane(ctx, connection)
+func (rt *reconnectingTarget) DialLane(ctx context.Context, connection int) (net.Conn, error) {
+	return rt.current.Load().Target.(agentclient.LaneDialer).DialLane(ctx, connection)
 }
 
 // WatchConn implements agentclient.LaneDialer.
-func (l *reconnectingTarget) WatchConn(ctx context.Context, connection int) (net.Conn, error) {
-	return l.current.Load().Target.(agentclient.LaneDialer).WatchConn(ctx, connection)
+func (rt *reconnectingTarget) WatchConn(ctx context.Context, connection int) (net.Conn, error) {
+	return rt.current.Load().Target.(agentclient.LaneDialer).WatchConn(ctx, connection)
 }
 
 // SetPerson is called by reach.Agent.SetPerson.
-func (l *reconnectingTarget) SetPerson(p reach.Person) { l.opener.attendingUser.Store(&p) }
+func (rt *reconnectingTarget) SetPerson(p reach.Person) { rt.opener.attendingUser.Store(&p) }
 
-func (l *reconnectingTarget) ID() string   { return l.current.Load().ID() }
-func (l *reconnectingTarget) Name() string { return l.current.Load().Name() }
+func (rt *reconnectingTarget) ID() string   { return rt.current.Load().ID() }
+func (rt *reconnectingTarget) Name() string { return rt.current.Load().Name() }
 
 // Dial implements reach.Target.
-func (l *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error) {
-	err = l.doWithRenewal(ctx, func(t *relayTarget) (err error) {
+func (rt *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error) {
+	err = rt.doWithRenewal(ctx, func(t *relayTarget) (err error) {
 		conn, err = t.Dial(ctx)
 		return err
 	})
@@ -90,8 +90,8 @@ func (l *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error
 }
 
 // Token implements reach.Target.
-func (l *reconnectingTarget) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
-	err = l.doWithRenewal(ctx, func(t *relayTarget) (err error) {
+func (rt *reconnectingTarget) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
+	err = rt.doWithRenewal(ctx, func(t *relayTarget) (err error) {
 		token, err = t.Token(ctx, renew)
 		return err
 	})
@@ -99,33 +99,33 @@ func (l *reconnectingTarget) Token(ctx context.Context, renew bool) (token secre
 }
 
 // AwaitSignOfLife implements reach.Target.
-func (l *reconnectingTarget) AwaitSignOfLife(ctx context.Context) error {
-	return l.doWithRenewal(ctx, func(t *relayTarget) error { return t.AwaitSignOfLife(ctx) })
+func (rt *reconnectingTarget) AwaitSignOfLife(ctx context.Context) error {
+	return rt.doWithRenewal(ctx, func(t *relayTarget) error { return t.AwaitSignOfLife(ctx) })
 }
 
 // StartOrStopAgent implements reach.Target.
-func (l *reconnectingTarget) StartOrStopAgent(_ context.Context, verb string) (*wire.AgentStatus, error) {
+func (rt *reconnectingTarget) StartOrStopAgent(_ context.Context, verb string) (*wire.AgentStatus, error) {
 	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a relayed connection", verb)
 }
 
 // Close implements reach.Target.
-func (l *reconnectingTarget) Close() error {
-	l.mu.Lock()
-	l.cancel()
-	l.mu.Unlock()
-	l.renewals.Wait()
-	return l.current.Load().Close()
+func (rt *reconnectingTarget) Close() error {
+	rt.mu.Lock()
+	rt.cancel()
+	rt.mu.Unlock()
+	rt.renewals.Wait()
+	return rt.current.Load().Close()
 }
 
 // doWithRenewal makes a request at the current relay, and again at a new one if needed.
-func (l *reconnectingTarget) doWithRenewal(ctx context.Context, request func(*relayTarget) error) error {
-	t := l.current.Load()
+func (rt *reconnectingTarget) doWithRenewal(ctx context.Context, request func(*relayTarget) error) error {
+	t := rt.current.Load()
 	err := request(t)
-	if l.opener.attendingUser.Load() == nil || !(isRelayExpired(err) || needsLogin(err)) {
+	if rt.opener.attendingUser.Load() == nil || !(isRelayExpired(err) || needsLogin(err)) {
 		return err
 	}
 
-	if r := l.startOrJoinRenewal(t); r != nil {
+	if r := rt.startOrJoinRenewal(t); r != nil {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -138,37 +138,37 @@ func (l *reconnectingTarget) doWithRenewal(ctx context.Context, request func(*re
 		}
 	}
 
-	return request(l.current.Load())
+	return request(rt.current.Load())
 }
 
 // startOrJoinRenewal returns the attempt that replaces a relay, or nil if there is nothing to wait for.
-func (l *reconnectingTarget) startOrJoinRenewal(old *relayTarget) *renewal {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (rt *reconnectingTarget) startOrJoinRenewal(old *relayTarget) *renewal {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
 
-	if l.current.Load() != old || l.lifetime.Err() != nil {
+	if rt.current.Load() != old || rt.lifetime.Err() != nil {
 		return nil
 	}
-	if r := l.lastRenewal; r != nil && (r.err == nil || isRelayEnded(r.err)) {
+	if r := rt.lastRenewal; r != nil && (r.err == nil || isRelayEnded(r.err)) {
 		return r
 	}
 
 	r := &renewal{done: make(chan struct{})}
-	l.lastRenewal = r
-	l.renewals.Go(func() {
+	rt.lastRenewal = r
+	rt.renewals.Go(func() {
 		defer close(r.done)
-		l.opener.resetFailuresAndClient()
-		next, err := l.opener.connectRelayWithLogin(l.lifetime, old.call, old.machine)
+		rt.opener.resetFailuresAndClient()
+		next, err := rt.opener.connectRelayWithLogin(rt.lifetime, old.call, old.machine)
 
-		l.mu.Lock()
-		defer l.mu.Unlock()
+		rt.mu.Lock()
+		defer rt.mu.Unlock()
 		if err != nil {
 			r.err = old.classifyRenewalError(err)
 			return
 		}
 
-		l.lastRenewal = nil
-		l.current.Store(next)
+		rt.lastRenewal = nil
+		rt.current.Store(next)
 		old.Close()
 	})
 
@@ -191,17 +191,17 @@ func (t *relayTarget) classifyRenewalError(err error) error {
 func isRelayExpired(err error) bool { return errors.As(err, new(relayExpiredError)) }
 
 // resetFailuresAndClient lets the command ask for relays again, with the present login.
-func (m *opener) resetFailuresAndClient() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.isClientStale = true
-	clear(m.requestErrByMachine)
+func (o *opener) resetFailuresAndClient() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.isClientStale = true
+	clear(o.requestErrByMachine)
 }
 
 // showWaitStatus tells the person why the command waits.
-func (m *opener) showWaitStatus(c *command.Call, format string, args ...any) {
-	m.hasAnnouncedWait.Store(true)
-	if person := m.attendingUser.Load(); person != nil {
+func (o *opener) showWaitStatus(c *command.Call, format string, args ...any) {
+	o.hasAnnouncedWait.Store(true)
+	if person := o.attendingUser.Load(); person != nil {
 		(*person).SetStatus(fmt.Sprintf(format, args...))
 	} else {
 		c.Notef("fleet: "+format, args...)

@@ -47,13 +47,13 @@ func chooseRoute(s routeInputs) route {
 
 // isAttended reports whether someone is typing a command that needs only a few relays. Such a command also relays
 // after SSH rejects a team member's login.
-func (s routeInputs) isAttended() bool {
-	needsFewRelays := !s.inSelection || s.isSmallSelection
-	return s.interactive && needsFewRelays
+func (i routeInputs) isAttended() bool {
+	needsFewRelays := !i.inSelection || i.isSmallSelection
+	return i.interactive && needsFewRelays
 }
 
 // routeInputsFor describes the command and one of its machines.
-func (m *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bool) routeInputs {
+func (o *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bool) routeInputs {
 	flags := cmdflags.RelayOptionsOf(c.Call)
 	s := routeInputs{
 		forceRelay:            flags.ViaDepot,
@@ -61,8 +61,8 @@ func (m *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bo
 		relayFallbackDisabled: flags.FallBackGiven && !flags.FallBackToDepot,
 		hasLink:               machine.Link != nil,
 		inSelection:           many,
-		isSmallSelection:      m.isSmallSelection,
-		interactive:           m.interactive || c.Interactive(),
+		isSmallSelection:      o.isSmallSelection,
+		interactive:           o.interactive || c.Interactive(),
 	}
 	if s.hasLink { // the remaining facts cost file reads, and cannot change the route
 		return s
@@ -78,6 +78,6 @@ func (m *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bo
 }
 
 // wantsRelay reports whether the command reaches a machine over a relay.
-func (m *opener) wantsRelay(ctx context.Context, c *factory.Call, machine lookup.Machine) bool {
-	return chooseRoute(m.routeInputsFor(c, machine, fanout.SelectedMachines(ctx) != nil)) == overRelay
+func (o *opener) wantsRelay(ctx context.Context, c *factory.Call, machine lookup.Machine) bool {
+	return chooseRoute(o.routeInputsFor(c, machine, fanout.SelectedMachines(ctx) != nil)) == overRelay
 }

@@ -22,22 +22,22 @@ const (
 )
 
 // findMany implements reach.Reach.FindMany. It offers to log in if the links are not enough.
-func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
-	m.defersConnecting = selection.PrintsList() || selection.DryRun
-	machines, err := selection.ResolveMachines(ctx, c, m.findWithLogin)
+func (o *opener) findMany(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
+	o.defersConnecting = selection.PrintsList() || selection.DryRun
+	machines, err := selection.ResolveMachines(ctx, c, o.findWithLogin)
 	needsPlane := err != nil || slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil })
 	needsLoginNow := selection.LoginExpired && needsPlane
 	if needsLoginNow && canOfferLogin(c) && confirmLogin(ctx, c.Call) {
 		if err = c.Factory.RenewLogin(); err == nil {
-			machines, err = selection.ResolveMachines(ctx, c, m.findWithLogin)
+			machines, err = selection.ResolveMachines(ctx, c, o.findWithLogin)
 		}
 	}
 	if err != nil || cmdflags.RelayOptionsOf(c.Call).ViaDepot {
 		return machines, err
 	}
 
-	m.interactive = c.Interactive()
-	m.isSmallSelection = selection.Spec.RelaysSmallSelection && len(machines) <= maxUnpromptedRelays
+	o.interactive = c.Interactive()
+	o.isSmallSelection = selection.Spec.RelaysSmallSelection && len(machines) <= maxUnpromptedRelays
 	var unlinked []*lookup.Machine
 	for i, machine := range machines {
 		if machine.Link == nil && machine.SkipErr == nil {
@@ -45,7 +45,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 		}
 	}
 
-	if len(unlinked) == 0 || chooseRoute(m.routeInputsFor(c, *unlinked[0], selection.PrintsList())) != overRelay {
+	if len(unlinked) == 0 || chooseRoute(o.routeInputsFor(c, *unlinked[0], selection.PrintsList())) != overRelay {
 		return machines, nil
 	}
 

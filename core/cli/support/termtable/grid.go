@@ -90,21 +90,21 @@ type Grid struct {
 	previousWidths []int
 }
 
-// ContinueFrom makes t continue an already printed table, with the same column widths and no header. It does nothing
-// if `previous` is nil or has fewer columns than t.
-func (t *Grid) ContinueFrom(previous *Grid) {
-	if previous != nil && len(previous.Header) >= len(t.Header) {
-		t.Header = previous.Header
-		t.previousWidths = previous.columnWidths(unlimitedWidth)
+// ContinueFrom makes g continue an already printed table, with the same column widths and no header. It does nothing
+// if `previous` is nil or has fewer columns than g.
+func (g *Grid) ContinueFrom(previous *Grid) {
+	if previous != nil && len(previous.Header) >= len(g.Header) {
+		g.Header = previous.Header
+		g.previousWidths = previous.columnWidths(unlimitedWidth)
 	}
 }
 
 // Add adds a row, and makes the text of its cells safe to print.
-func (t *Grid) Add(cells ...Cell) {
+func (g *Grid) Add(cells ...Cell) {
 	for i := range cells {
 		cells[i].Text = phrase.Sanitize(cells[i].Text)
 	}
-	t.Rows = append(t.Rows, cells)
+	g.Rows = append(g.Rows, cells)
 }
 
 // PlainCells converts strings to uncolored cells.
@@ -118,14 +118,14 @@ func PlainCells(texts ...string) []Cell {
 
 const columnGap = 2
 
-func (t *Grid) columnWidths(limit int) []int {
-	widths := make([]int, len(t.Header))
-	total := columnGap * (len(t.Header) - 1)
-	copy(widths, t.previousWidths)
+func (g *Grid) columnWidths(limit int) []int {
+	widths := make([]int, len(g.Header))
+	total := columnGap * (len(g.Header) - 1)
+	copy(widths, g.previousWidths)
 
-	for i, h := range t.Header {
+	for i, h := range g.Header {
 		widths[i] = max(widths[i], len(h))
-		for _, r := range t.Rows {
+		for _, r := range g.Rows {
 			if i < len(r) {
 				widths[i] = max(widths[i], utf8.RuneCountInString(r[i].Text))
 			}
@@ -133,17 +133,17 @@ func (t *Grid) columnWidths(limit int) []int {
 		total += widths[i]
 	}
 
-	for _, i := range t.TruncateFirst {
-		cut := min(max(total-limit, 0), widths[i]-len(t.Header[i]))
+	for _, i := range g.TruncateFirst {
+		cut := min(max(total-limit, 0), widths[i]-len(g.Header[i]))
 		widths[i] -= cut
 		total -= cut
 	}
 
 	for total > limit {
 		widest := -1
-		for _, i := range t.TruncatableColumns {
+		for _, i := range g.TruncatableColumns {
 			isWidest := widest < 0 || widths[i] > widths[widest]
-			if widths[i] > len(t.Header[i]) && isWidest {
+			if widths[i] > len(g.Header[i]) && isWidest {
 				widest = i
 			}
 		}
@@ -159,39 +159,39 @@ func (t *Grid) columnWidths(limit int) []int {
 
 // layoutWidth returns the width to lay the table out for. If the rows would wrap even when fully truncated, it allows two
 // lines per row, since truncating names would gain nothing.
-func (t *Grid) layoutWidth(s Screen) int {
-	if t.truncatedWidth(0) > s.Width {
+func (g *Grid) layoutWidth(s Screen) int {
+	if g.truncatedWidth(0) > s.Width {
 		return 2 * s.Width
 	}
 	return s.Width
 }
 
 // truncatedWidth returns the width of the table after it is truncated towards the limit.
-func (t *Grid) truncatedWidth(limit int) int {
-	total := columnGap * (len(t.Header) - 1)
-	for _, width := range t.columnWidths(limit) {
+func (g *Grid) truncatedWidth(limit int) int {
+	total := columnGap * (len(g.Header) - 1)
+	for _, width := range g.columnWidths(limit) {
 		total += width
 	}
 	return total
 }
 
 // withColumnRange returns a table with the first column and the columns from "from" up to "to".
-func (t *Grid) withColumnRange(from, to int) *Grid {
-	part := &Grid{Header: slices.Concat(t.Header[:1], t.Header[from:to]), TruncatableColumns: []int{0, to - from}}
-	for _, row := range t.Rows {
+func (g *Grid) withColumnRange(from, to int) *Grid {
+	part := &Grid{Header: slices.Concat(g.Header[:1], g.Header[from:to]), TruncatableColumns: []int{0, to - from}}
+	for _, row := range g.Rows {
 		part.Rows = append(part.Rows, slices.Concat(row[:1], row[from:to]))
 	}
 	return part
 }
 
 // writeSplitIfWide prints as many tables as the screen's width needs. It reports false if one table is enough.
-func (t *Grid) writeSplitIfWide(s Screen) (split bool, err error) {
-	widths := t.columnWidths(unlimitedWidth)
+func (g *Grid) writeSplitIfWide(s Screen) (split bool, err error) {
+	widths := g.columnWidths(unlimitedWidth)
 	from, used := 1, widths[0]
 	for i := 1; i < len(widths) && err == nil; i++ {
 		if used+columnGap+widths[i] > s.Width && i > from {
 			split = true
-			err = t.withColumnRange(from, i).Write(s)
+			err = g.withColumnRange(from, i).Write(s)
 			io.WriteString(s.W, "\n")
 			from, used = i, widths[0]
 		}
@@ -201,16 +201,16 @@ func (t *Grid) writeSplitIfWide(s Screen) (split bool, err error) {
 		return split, err
 	}
 
-	return true, t.withColumnRange(from, len(widths)).Write(s)
+	return true, g.withColumnRange(from, len(widths)).Write(s)
 }
 
 // OmitsColumns reports whether Write leaves out a column.
-func (t *Grid) OmitsColumns(s Screen) bool {
-	return len(t.OptionalColumns) > 0 && !s.ShowsAllColumns && t.truncatedWidth(unlimitedWidth) > s.Width
+func (g *Grid) OmitsColumns(s Screen) bool {
+	return len(g.OptionalColumns) > 0 && !s.ShowsAllColumns && g.truncatedWidth(unlimitedWidth) > s.Width
 }
 
 // withoutColumn returns the table without one column.
-func (t *Grid) withoutColumn(column int) *Grid {
+func (g *Grid) withoutColumn(column int) *Grid {
 	renumber := func(columns []int) (left []int) {
 		for _, i := range columns {
 			if i < column {
@@ -222,9 +222,9 @@ func (t *Grid) withoutColumn(column int) *Grid {
 		return left
 	}
 
-	rest := &Grid{Header: slices.Concat(t.Header[:column], t.Header[column+1:]), TruncatableColumns: renumber(t.TruncatableColumns),
-		TruncateFirst: renumber(t.TruncateFirst), OptionalColumns: renumber(t.OptionalColumns)}
-	for _, row := range t.Rows {
+	rest := &Grid{Header: slices.Concat(g.Header[:column], g.Header[column+1:]), TruncatableColumns: renumber(g.TruncatableColumns),
+		TruncateFirst: renumber(g.TruncateFirst), OptionalColumns: renumber(g.OptionalColumns)}
+	for _, row := range g.Rows {
 		rest.Rows = append(rest.Rows, slices.Concat(row[:column], row[column+1:]))
 	}
 
@@ -232,18 +232,18 @@ func (t *Grid) withoutColumn(column int) *Grid {
 }
 
 // Write prints the table with aligned columns.
-func (t *Grid) Write(s Screen) error {
-	if t.OmitsColumns(s) {
-		return t.withoutColumn(t.OptionalColumns[0]).Write(s)
+func (g *Grid) Write(s Screen) error {
+	if g.OmitsColumns(s) {
+		return g.withoutColumn(g.OptionalColumns[0]).Write(s)
 	}
 
-	if t.SplitsWhenWide && s.Width != unlimitedWidth {
-		if split, err := t.writeSplitIfWide(s); split || err != nil {
+	if g.SplitsWhenWide && s.Width != unlimitedWidth {
+		if split, err := g.writeSplitIfWide(s); split || err != nil {
 			return err
 		}
 	}
 
-	widths := t.columnWidths(t.layoutWidth(s))
+	widths := g.columnWidths(g.layoutWidth(s))
 	var b strings.Builder
 	writeRow := func(cells []Cell) {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
@@ -264,11 +264,11 @@ func (t *Grid) Write(s Screen) error {
 		b.WriteByte('\n')
 	}
 
-	if t.previousWidths == nil && !s.NoHeader {
-		writeRow(PlainCells(t.Header...))
+	if g.previousWidths == nil && !s.NoHeader {
+		writeRow(PlainCells(g.Header...))
 	}
 
-	for _, r := range t.Rows {
+	for _, r := range g.Rows {
 		writeRow(r)
 	}
 

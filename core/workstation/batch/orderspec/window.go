@@ -27,17 +27,17 @@ type TimingFlags struct {
 
 // ParseInto parses the flags and stores the result in w. In a retry, w starts with the previous round's times, and only the
 // flags that are set override them.
-func (o *TimingFlags) ParseInto(w *Work, now time.Time) error {
-	err := o.ParseDailyWindowInto(w)
+func (f *TimingFlags) ParseInto(w *Work, now time.Time) error {
+	err := f.ParseDailyWindowInto(w)
 	if err != nil {
 		return err
 	}
 
-	if o.NotBeforeSet {
-		if w.NotBefore, _, err = parseTime(o.NotBefore, now); err != nil {
+	if f.NotBeforeSet {
+		if w.NotBefore, _, err = parseTime(f.NotBefore, now); err != nil {
 			return fault.Usagef("--not-before: %s", err)
 		}
-		if err := o.checkNotInPast(w.NotBefore, now); err != nil {
+		if err := f.checkNotInPast(w.NotBefore, now); err != nil {
 			return err
 		}
 	}
@@ -45,7 +45,7 @@ func (o *TimingFlags) ParseInto(w *Work, now time.Time) error {
 	if !w.NotBefore.After(now) {
 		w.NotBefore = time.Time{}
 	}
-	if err := o.applyExpiry(w, now); err != nil {
+	if err := f.applyExpiry(w, now); err != nil {
 		return err
 	}
 
@@ -62,14 +62,14 @@ func (o *TimingFlags) ParseInto(w *Work, now time.Time) error {
 }
 
 // ParseDailyWindowInto is ParseInto for --window alone.
-func (o *TimingFlags) ParseDailyWindowInto(w *Work) (err error) {
+func (f *TimingFlags) ParseDailyWindowInto(w *Work) (err error) {
 	switch {
-	case !o.DailyWindowSet:
-	case o.DailyWindow == "any":
+	case !f.DailyWindowSet:
+	case f.DailyWindow == "any":
 		w.Window = ""
 	default:
-		if w.Window, err = wire.ParseDailyWindow(o.DailyWindow); err != nil {
-			return fault.Usagef("--window %q: %s", o.DailyWindow, err)
+		if w.Window, err = wire.ParseDailyWindow(f.DailyWindow); err != nil {
+			return fault.Usagef("--window %q: %s", f.DailyWindow, err)
 		}
 	}
 	return nil
@@ -81,8 +81,8 @@ const notBeforeTolerance = 5 * time.Minute
 // checkNotInPast rejects a --not-before in the past, because a mistyped date would immediately run something that was
 // meant for tonight. It allows one if --expires is an absolute time too, since the two then describe a maintenance
 // period that has already begun.
-func (o *TimingFlags) checkNotInPast(start, now time.Time) error {
-	_, relative, err := parseTime(o.Expires, now)
+func (f *TimingFlags) checkNotInPast(start, now time.Time) error {
+	_, relative, err := parseTime(f.Expires, now)
 	hasAbsoluteExpiry := err == nil && !relative
 	if now.Sub(start) <= notBeforeTolerance || hasAbsoluteExpiry {
 		return nil
@@ -93,19 +93,19 @@ func (o *TimingFlags) checkNotInPast(start, now time.Time) error {
 
 const maxOrderDays = int(wire.MaxOrderLifetime / (24 * time.Hour))
 
-func (o *TimingFlags) applyExpiry(w *Work, now time.Time) error {
-	if !o.ExpiresSet {
+func (f *TimingFlags) applyExpiry(w *Work, now time.Time) error {
+	if !f.ExpiresSet {
 		if !w.ValidUntil.IsZero() && !w.ValidUntil.After(now) {
 			return fault.Usagef("the batch's window closed at %s", w.ValidUntil.Local().Format(time.DateTime)).
 				WithSteps(remedy.Fix("to open a new window, repeat the command with --expires 1d and optionally --not-before"))
 		}
-		if w.Lifetime == 0 || o.NotBeforeSet {
+		if w.Lifetime == 0 || f.NotBeforeSet {
 			w.Lifetime = min(max(w.NotBefore.Sub(now), 0)+DefaultExpiry, wire.MaxOrderLifetime)
 		}
 		return nil
 	}
 
-	end, relative, err := parseTime(o.Expires, now)
+	end, relative, err := parseTime(f.Expires, now)
 	if err != nil {
 		return fault.Usagef("--expires: %s", err)
 	}
@@ -116,7 +116,7 @@ func (o *TimingFlags) applyExpiry(w *Work, now time.Time) error {
 	}
 
 	w.ValidUntil = end
-	if relative && !o.NotBeforeSet {
+	if relative && !f.NotBeforeSet {
 		w.ValidUntil = time.Time{} // store only the duration, so that a retry gets the same lifetime again
 	}
 

@@ -171,14 +171,14 @@ func (r *Release) selectsDespiteClash(m *Machine, v *Revision, c NameClash) bool
 	})
 }
 
-// NameClashOn returns the clash that makes it unclear whether v selects the machine, or nil.
-func (v *Revision) NameClashOn(m *Machine) *NameClash {
-	for i, c := range v.NameClashes {
+// NameClashOn returns the clash that makes it unclear whether r selects the machine, or nil.
+func (r *Revision) NameClashOn(m *Machine) *NameClash {
+	for i, c := range r.NameClashes {
 		if !slices.Contains(c.AffectedMachines, m) {
 			continue
 		}
 		if hasLabels, _ := (Selection{LabelSelector: c.SelectionByName.LabelSelector}).Matcher(); hasLabels(m) {
-			return &v.NameClashes[i]
+			return &r.NameClashes[i]
 		}
 	}
 	return nil

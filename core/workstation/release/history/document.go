@@ -225,12 +225,12 @@ type Body struct {
 }
 
 // Patches returns the patches in the order in which a machine tries them.
-func (w *Body) Patches() []*depot.ShelfPatch {
-	return slices.DeleteFunc(append([]*depot.ShelfPatch{w.FirstPatch}, w.MorePatches...), func(p *depot.ShelfPatch) bool { return p == nil })
+func (b *Body) Patches() []*depot.ShelfPatch {
+	return slices.DeleteFunc(append([]*depot.ShelfPatch{b.FirstPatch}, b.MorePatches...), func(p *depot.ShelfPatch) bool { return p == nil })
 }
 
 // HasSecretEnv reports whether the variables may be secrets.
-func (w *Body) HasSecretEnv() bool { return len(w.Env) > 0 && !w.HasOnlyPlainEnv }
+func (b *Body) HasSecretEnv() bool { return len(b.Env) > 0 && !b.HasOnlyPlainEnv }
 
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.
 func (Body) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[release]") }
@@ -310,34 +310,34 @@ func (o Object) isPatch() bool {
 
 // PromotionFields returns the fields of a body that a promotion stores: its machines, pacing, timing and patches.
 // Everything else comes from the promoted version.
-func (w Body) PromotionFields() Body {
-	return Body{Machines: w.Machines, MachineIDsByName: w.MachineIDsByName, Pacing: w.Pacing, FirstPatch: w.FirstPatch, MorePatches: w.MorePatches,
-		Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
+func (b Body) PromotionFields() Body {
+	return Body{Machines: b.Machines, MachineIDsByName: b.MachineIDsByName, Pacing: b.Pacing, FirstPatch: b.FirstPatch, MorePatches: b.MorePatches,
+		Work: orderspec.Work{Window: b.Work.Window, NotBefore: b.Work.NotBefore}}
 }
 
 // Digest returns the value for VersionDoc.ContentDigest, which tells whether two publications of a version have the same
 // content. It covers the command, files, variables and daily window, but not the pacing or the start and expiry times.
 // It covers the selection only if v was published without rings.
-func (w Body) Digest(v *Revision) ([]byte, error) {
+func (b Body) Digest(v *Revision) ([]byte, error) {
 	if v.UsesRings {
-		w.Machines = Selection{}
+		b.Machines = Selection{}
 	}
 
-	w.Pacing, w.Files = wire.Pacing{}, nil
-	w.FirstPatch, w.MorePatches = nil, nil
-	w.HasOnlyPlainEnv = false
-	w.MachineIDsByName = nil
-	w.Work.Release, w.Work.EachName = nil, ""
-	w.Work.GuardFiles = false
-	w.Work.NotBefore = time.Time{}
-	w.Work.ValidUntil = time.Time{}
-	w.Work.Lifetime = 0
-	text, err := json.Marshal(w)
+	b.Pacing, b.Files = wire.Pacing{}, nil
+	b.FirstPatch, b.MorePatches = nil, nil
+	b.HasOnlyPlainEnv = false
+	b.MachineIDsByName = nil
+	b.Work.Release, b.Work.EachName = nil, ""
+	b.Work.GuardFiles = false
+	b.Work.NotBefore = time.Time{}
+	b.Work.ValidUntil = time.Time{}
+	b.Work.Lifetime = 0
+	text, err := json.Marshal(b)
 	return orderspec.SlowDigest(strconv.AppendInt([]byte("fleet release "), v.Number, 10), text), err
 }
 
 // WithoutWindow returns a copy that may start at any time of day.
-func (w Body) WithoutWindow() Body {
-	w.Work.Window = ""
-	return w
+func (b Body) WithoutWindow() Body {
+	b.Work.Window = ""
+	return b
 }

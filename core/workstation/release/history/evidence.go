@@ -51,30 +51,30 @@ type Evidence struct {
 
 // NeedsProvingBatch reports whether the revision is published with a batch whose results decide if it is good. That is not so
 // for a removal, for new per-machine files, or for a promotion that needed no orders.
-func (v *Revision) NeedsProvingBatch() bool {
-	return !v.IsRemoval() && !v.OnlyNewEntries && !v.PromotedWithNoOrders
+func (r *Revision) NeedsProvingBatch() bool {
+	return !r.IsRemoval() && !r.OnlyNewEntries && !r.PromotedWithNoOrders
 }
 
 // SuccessesNeeded returns how many successes make the version good.
-func (v *Revision) SuccessesNeeded() int { return max(v.CanaryCount, 1) }
+func (r *Revision) SuccessesNeeded() int { return max(r.CanaryCount, 1) }
 
 // FailureLimit returns the version's --max-failed, or 0. Older programs store that value only in the body.
-func (v *Revision) FailureLimit() int {
-	if v.OpenedBody != nil {
-		return v.OpenedBody.Pacing.MaxFailed
+func (r *Revision) FailureLimit() int {
+	if r.OpenedBody != nil {
+		return r.OpenedBody.Pacing.MaxFailed
 	}
-	return v.MaxFailed
+	return r.MaxFailed
 }
 
 // ProvingOrderIDs returns the IDs of the orders whose results decide the version's state in this round of its batch.
 // Normally those are only the round's own orders: a retry is a new attempt, so earlier results must not count. The
 // first round's orders count too if the version has neither canaries nor --max-failed, and no member marked it as
 // failed or cancelled. A retry then only continues the rollout.
-func (v *Revision) ProvingOrderIDs(round int) []string {
-	ids := []string{orderspec.OrderIDForRound(v.BatchID(), round)}
-	canFail := v.CanaryCount > 0 || v.FailureLimit() > 0
-	if !canFail && !v.MemberVerdict.isFailedOrCancelled() {
-		ids = append(ids, v.BatchID())
+func (r *Revision) ProvingOrderIDs(round int) []string {
+	ids := []string{orderspec.OrderIDForRound(r.BatchID(), round)}
+	canFail := r.CanaryCount > 0 || r.FailureLimit() > 0
+	if !canFail && !r.MemberVerdict.isFailedOrCancelled() {
+		ids = append(ids, r.BatchID())
 	}
 	return ids
 }

@@ -30,7 +30,7 @@ type stateInputs struct {
 }
 
 // wasEverGood reports whether the version was good at some time.
-func (f stateInputs) wasEverGood() bool { return f.canariesSucceeded || f.verdictSaysGood }
+func (i stateInputs) wasEverGood() bool { return i.canariesSucceeded || i.verdictSaysGood }
 
 // versionFacts collects the facts about one version.
 type versionFacts struct {
@@ -146,12 +146,12 @@ func (vf versionFacts) machinesSignedFailure(proved bool) bool {
 
 // isFailedBy reports whether the signed results of one round mean that the version failed. Until the canaries succeed,
 // one failure is enough. After that, it takes the --max-failed that the author signed.
-func (v *Revision) isFailedBy(signed Results, round int, proved bool) bool {
-	retriesCanaries := round > 0 && signed.Successes() < v.CanaryCount
+func (r *Revision) isFailedBy(signed Results, round int, proved bool) bool {
+	retriesCanaries := round > 0 && signed.Successes() < r.CanaryCount
 	if !proved || retriesCanaries {
 		return signed.Failures() > 0 // one failed canary is enough
 	}
-	return v.FailureLimit() > 0 && signed.Failures() >= v.FailureLimit()
+	return r.FailureLimit() > 0 && signed.Failures() >= r.FailureLimit()
 }
 
 func (vf versionFacts) unconfirmedFailOrCancel(proved bool) bool {

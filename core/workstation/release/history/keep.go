@@ -44,8 +44,8 @@ func (r *Release) HeldOrUndecided() []*Revision {
 }
 
 // IsSignedOrAuthoredBy reports whether one of these keys signed the revision, or is named as its AuthorFingerprint.
-func (v *Revision) IsSignedOrAuthoredBy(keys []string) bool {
-	return slices.Contains(keys, v.Signer) || slices.Contains(keys, v.AuthorFingerprint)
+func (r *Revision) IsSignedOrAuthoredBy(keys []string) bool {
+	return slices.Contains(keys, r.Signer) || slices.Contains(keys, r.AuthorFingerprint)
 }
 
 // UndecidedToDeclareGood returns the undecided revisions from HeldOrUndecided for which fleet release keep must sign a

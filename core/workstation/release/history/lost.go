@@ -154,14 +154,14 @@ func (r *Release) BlockingGaps() []Gap {
 	})
 }
 
-// acceptsLoss reports whether v was published with --accept-gap, and thereby accepted the loss of the revision with
-// this number. That is so if v.AcceptedLostNumbers lists the number. A restore also loses revisions that v's publisher
-// never saw, and so could not list. If v has rings and lists any number between its predecessor and itself, it therefore
+// acceptsLoss reports whether r was published with --accept-gap, and thereby accepted the loss of the revision with
+// this number. That is so if r.AcceptedLostNumbers lists the number. A restore also loses revisions that r's publisher
+// never saw, and so could not list. If r has rings and lists any number between its predecessor and itself, it therefore
 // accepts every number in that range.
-func (v *Revision) acceptsLoss(number int64) bool {
-	isAtEnd := func(lost int64) bool { return v.PreviousNumber < lost && lost < v.Number }
-	isInAcceptedRange := v.UsesRings && isAtEnd(number) && slices.ContainsFunc(v.AcceptedLostNumbers, isAtEnd)
-	return slices.Contains(v.AcceptedLostNumbers, number) || isInAcceptedRange
+func (r *Revision) acceptsLoss(number int64) bool {
+	isAtEnd := func(lost int64) bool { return r.PreviousNumber < lost && lost < r.Number }
+	isInAcceptedRange := r.UsesRings && isAtEnd(number) && slices.ContainsFunc(r.AcceptedLostNumbers, isAtEnd)
+	return slices.Contains(r.AcceptedLostNumbers, number) || isInAcceptedRange
 }
 
 // HasNoBlockingGap reports whether the release has no open gap.

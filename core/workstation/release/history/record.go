@@ -46,8 +46,8 @@ func (r *Release) ShouldKeyStoreVerdict(v *Revision, own string) bool {
 	return own == v.Signer && len(v.SignedResults) > 0 && !v.hasJobVerdictWithResults()
 }
 
-func (v *Revision) hasJobVerdictWithResults() bool {
-	return v.JobVerdict.hasState(v.State) && len(v.JobVerdict.Doc.Results) > 0
+func (r *Revision) hasJobVerdictWithResults() bool {
+	return r.JobVerdict.hasState(r.State) && len(r.JobVerdict.Doc.Results) > 0
 }
 
 // RevisionsNeedingVerdict returns the revisions for which a member should store a verdict. Each verdict can cost a touch of a

@@ -58,34 +58,34 @@ type Revision struct {
 
 // Mark returns the release, version and number that identify this revision to machines. For a promotion, the number is
 // that of the promoted version.
-func (v *Revision) Mark() wire.ReleaseMark {
-	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.PromotesNumber, v.Number)}
+func (r *Revision) Mark() wire.ReleaseMark {
+	return wire.ReleaseMark{Name: r.Release, Version: r.Version, Number: cmp.Or(r.PromotesNumber, r.Number)}
 }
 
 // AuthorKey returns the fingerprint of the key whose limits apply to the revision's command.
-func (v *Revision) AuthorKey() string {
-	if v.PromotedVersion != nil {
-		return v.PromotedVersion.AuthorKey()
+func (r *Revision) AuthorKey() string {
+	if r.PromotedVersion != nil {
+		return r.PromotedVersion.AuthorKey()
 	}
-	return cmp.Or(v.AuthorFingerprint, v.Signer)
+	return cmp.Or(r.AuthorFingerprint, r.Signer)
 }
 
 // OriginalAuthorKey returns the fingerprint of the key that first wrote the revision's command. Unlike AuthorKey, it does not
 // change when an administrator adopts the revision.
-func (v *Revision) OriginalAuthorKey() string {
-	if v.PromotedVersion != nil {
-		return v.PromotedVersion.OriginalAuthorKey()
+func (r *Revision) OriginalAuthorKey() string {
+	if r.PromotedVersion != nil {
+		return r.PromotedVersion.OriginalAuthorKey()
 	}
-	return cmp.Or(v.ReachLimitingAuthorKey, v.AuthorKey())
+	return cmp.Or(r.ReachLimitingAuthorKey, r.AuthorKey())
 }
 
 // IsRemoval reports whether the revision removes its release.
-func (v *Revision) IsRemoval() bool { return v.Version == "" }
+func (r *Revision) IsRemoval() bool { return r.Version == "" }
 
 // BatchID returns the ID of the batch that publishes the version.
-func (v *Revision) BatchID() string {
-	version := strings.ReplaceAll(cmp.Or(v.Version, "removed"), "+", "_")
-	return fmt.Sprintf("%s-%.16s-%s", v.Release, version, strconv.FormatInt(v.Number, 36))
+func (r *Revision) BatchID() string {
+	version := strings.ReplaceAll(cmp.Or(r.Version, "removed"), "+", "_")
+	return fmt.Sprintf("%s-%.16s-%s", r.Release, version, strconv.FormatInt(r.Number, 36))
 }
 
 // LatestVersionChange returns the last version, promotion or removal. It returns nil if the depot has none.
@@ -219,13 +219,13 @@ func (r *Release) NextNumber(now time.Time) int64 {
 	return number
 }
 
-// IsAbortingRollbackTo reports whether v is a rollback that put machines back on the same version as "other". v must have aborted a
+// IsAbortingRollbackTo reports whether r is a rollback that put machines back on the same version as "other". r must have aborted a
 // rollout (see FullMemberFields.AbortsNumber), and its own state must be Good.
 //
 // For example, v2 fails on a canary, and fleet release back publishes v1 again for just that machine. The rollback is a
 // new revision with its own number. So the canary and the other machines report different numbers, although all run v1.
-func (v *Revision) IsAbortingRollbackTo(other *Revision) bool {
-	return v.AbortsNumber != 0 && IsGood(v) && v.Version == other.Version
+func (r *Revision) IsAbortingRollbackTo(other *Revision) bool {
+	return r.AbortsNumber != 0 && IsGood(r) && r.Version == other.Version
 }
 
 // CheckExists returns an error if the team has no such release. A release with a gap passes, because its versions may
@@ -266,8 +266,8 @@ func (r *Release) AddObjects(all []Object) {
 }
 
 // BatchName names the batch that publishes the revision.
-func (v *Revision) BatchName() wire.BatchName {
-	return wire.BatchName{Submitter: v.BatchSubmitter, ID: v.BatchID()}
+func (r *Revision) BatchName() wire.BatchName {
+	return wire.BatchName{Submitter: r.BatchSubmitter, ID: r.BatchID()}
 }
 
 // RevisionOf returns the readable version or promotion that an order installs, or nil.
@@ -281,13 +281,13 @@ func (r *Release) RevisionOf(o wire.OrderRecord) *Revision {
 var ErrNoTeamKey = errors.New("cannot read the release without the team's key")
 
 // HasHealthCheck reports whether the version is readable and has --verify.
-func (v *Revision) HasHealthCheck() bool {
-	return v.OpenedBody != nil && v.OpenedBody.Work.Phases != nil && v.OpenedBody.Work.Phases.Verify != nil
+func (r *Revision) HasHealthCheck() bool {
+	return r.OpenedBody != nil && r.OpenedBody.Work.Phases != nil && r.OpenedBody.Work.Phases.Verify != nil
 }
 
 // IsRollback reports whether fleet release back has published the revision.
-func (v *Revision) IsRollback() bool {
-	return v.MarkedAsRollback || v.TakesBackNumber != 0 || v.AbortsNumber != 0
+func (r *Revision) IsRollback() bool {
+	return r.MarkedAsRollback || r.TakesBackNumber != 0 || r.AbortsNumber != 0
 }
 
 // NewRevision returns the release's next revision, with a new number. The caller adds its team, submitter and scope,

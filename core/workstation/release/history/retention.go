@@ -119,8 +119,8 @@ func (r *Release) RevisionsKeepingFiles(good int) []*Revision {
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return !kept[v] })
 }
 
-func (v *Revision) canRollBackTo(earlier *Revision) bool {
-	return IsGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version
+func (r *Revision) canRollBackTo(earlier *Revision) bool {
+	return IsGood(earlier) && earlier.Mark().Number < r.Mark().Number && earlier.Version != r.Version
 }
 
 // EntrySetsToKeep returns the numbers of the sets of per-machine files that pruning must keep. A machine that installs one
@@ -255,14 +255,14 @@ func (r *Release) CheckFilesStored(v *Revision) error {
 }
 
 // Uses reports whether an object is a part of the revision.
-func (v *Revision) Uses(o Object) bool {
+func (r *Revision) Uses(o Object) bool {
 	switch o.Kind {
 	case KindFiles:
-		return o.RevisionNumber == v.FilesRevision || o.RevisionNumber == v.Number // a promotion can have a patch
+		return o.RevisionNumber == r.FilesRevision || o.RevisionNumber == r.Number // a promotion can have a patch
 	case KindEntries, KindCopies:
-		return o.RevisionNumber == v.EntriesRevision
+		return o.RevisionNumber == r.EntriesRevision
 	}
-	return o.RevisionNumber == v.Number
+	return o.RevisionNumber == r.Number
 }
 
 // IsWrittenBy reports whether a key has stored an object.

@@ -68,8 +68,8 @@ func AllKeysEverListed(accepted *teamlist.Membership) []teamlist.Key {
 }
 
 // couldEverWrite reports whether a key has ever had the right to write this kind of document. fleet ignores all other documents.
-func (t Rights) couldEverWrite(fingerprint, release, kind string) bool {
-	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return mayWrite(key, release, kind) })
+func (r Rights) couldEverWrite(fingerprint, release, kind string) bool {
+	return slices.ContainsFunc(r.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return mayWrite(key, release, kind) })
 }
 
 // mayWrite reports whether a key with these limits may write this kind of document.
@@ -96,29 +96,29 @@ func RequireFullAccess(key teamlist.Key, what string) error {
 }
 
 // HadFullAccess reports whether a key belongs, or once belonged, to a full member.
-func (t Rights) HadFullAccess(fingerprint string) bool {
-	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], HasFullAccess)
+func (r Rights) HadFullAccess(fingerprint string) bool {
+	return slices.ContainsFunc(r.pastRightsByKey[fingerprint], HasFullAccess)
 }
 
 // WasDemoted reports whether a key has been both full and limited, and is not full now. Its documents cannot be
 // trusted as a member's: a limited key can still write to the depot, and could backdate a document to when it was full.
-func (t Rights) WasDemoted(fingerprint string) bool {
-	if key, listed := teamlist.FindKey(t.CurrentKeys, fingerprint); listed && HasFullAccess(key.Signer) {
+func (r Rights) WasDemoted(fingerprint string) bool {
+	if key, listed := teamlist.FindKey(r.CurrentKeys, fingerprint); listed && HasFullAccess(key.Signer) {
 		return false
 	}
-	wasLimited := slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return !HasFullAccess(key) })
-	return wasLimited && t.HadFullAccess(fingerprint)
+	wasLimited := slices.ContainsFunc(r.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return !HasFullAccess(key) })
+	return wasLimited && r.HadFullAccess(fingerprint)
 }
 
 // HadAccessToMachine reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
 // "address" is empty, it reports whether the key was allowed on all machines.
-func (t Rights) HadAccessToMachine(fingerprint, address string) bool {
-	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return key.IsValidOnMachine(address) })
+func (r Rights) HadAccessToMachine(fingerprint, address string) bool {
+	return slices.ContainsFunc(r.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return key.IsValidOnMachine(address) })
 }
 
 // withEarlierScriptDigests returns the key with permission to also run the earlier contents of its allowed scripts.
 // Otherwise, allowing a new deploy.sh would put every version that was published with the old one on hold.
-func (t Rights) withEarlierScriptDigests(key wire.Signer) wire.Signer {
+func (r Rights) withEarlierScriptDigests(key wire.Signer) wire.Signer {
 	if !key.HasAllowlist() {
 		return key
 	}
@@ -130,7 +130,7 @@ func (t Rights) withEarlierScriptDigests(key wire.Signer) wire.Signer {
 
 	limits := *key.Limits
 	limits.AllowedScripts = slices.Clone(limits.AllowedScripts)
-	for _, earlier := range t.pastRightsByKey[key.Fingerprint] {
+	for _, earlier := range r.pastRightsByKey[key.Fingerprint] {
 		if earlier.Limits == nil {
 			continue
 		}
@@ -146,10 +146,10 @@ func (t Rights) withEarlierScriptDigests(key wire.Signer) wire.Signer {
 }
 
 // trustOf returns what a key may do with a release today.
-func (t Rights) trustOf(fingerprint, release string) Trust {
-	key, counts := teamlist.FindKey(t.CurrentKeys, fingerprint)
+func (r Rights) trustOf(fingerprint, release string) Trust {
+	key, counts := teamlist.FindKey(r.CurrentKeys, fingerprint)
 	switch {
-	case !counts, key.Expired(t.Now), !key.MayPublish(release):
+	case !counts, key.Expired(r.Now), !key.MayPublish(release):
 		return TrustFormer
 	case key.Kind() != wire.SignerFull:
 		return TrustLimited
@@ -158,21 +158,21 @@ func (t Rights) trustOf(fingerprint, release string) Trust {
 }
 
 // MayAddEntries reports whether a key may currently store per-machine files, or copies of them, for a release.
-func (t Rights) MayAddEntries(fingerprint, release string) bool {
-	key, _ := teamlist.FindKey(t.CurrentKeys, fingerprint)
-	return t.trustOf(fingerprint, release) != TrustFormer && mayWrite(key.Signer, release, KindEntries)
+func (r Rights) MayAddEntries(fingerprint, release string) bool {
+	key, _ := teamlist.FindKey(r.CurrentKeys, fingerprint)
+	return r.trustOf(fingerprint, release) != TrustFormer && mayWrite(key.Signer, release, KindEntries)
 }
 
 // ClaimedSignerOf returns the fingerprint of the key that an object's name claims as its signer, or "" if the team never had
 // that key.
-func (t Rights) ClaimedSignerOf(o Object) string { return t.fingerprintByTag[o.SignerTag] }
+func (r Rights) ClaimedSignerOf(o Object) string { return r.fingerprintByTag[o.SignerTag] }
 
 // PersonOf returns the name of a key's holder.
-func (t Rights) PersonOf(fingerprint string) string {
-	if key, counts := teamlist.FindKey(t.CurrentKeys, fingerprint); counts {
+func (r Rights) PersonOf(fingerprint string) string {
+	if key, counts := teamlist.FindKey(r.CurrentKeys, fingerprint); counts {
 		return key.Comment
 	}
-	for _, key := range t.formerKeys {
+	for _, key := range r.formerKeys {
 		if key.Fingerprint == fingerprint {
 			return key.MemberName
 		}

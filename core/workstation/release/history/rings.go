@@ -83,14 +83,14 @@ type Assignment struct {
 	Target          *Revision // the latest one that is good or undecided
 }
 
-// IsGoodOrUndecided reports whether v keeps its machines from getting an earlier version. An undecided version does too,
+// IsGoodOrUndecided reports whether r keeps its machines from getting an earlier version. An undecided version does too,
 // because it may be good, and skipping it would downgrade them.
-func (v *Revision) IsGoodOrUndecided() bool { return v.State == Good || v.State == Undecided }
+func (r *Revision) IsGoodOrUndecided() bool { return r.State == Good || r.State == Undecided }
 
 // Assign chooses a machine's version. It skips unproven, failed and cancelled versions, and stops at the first good or
 // undecided version that selects the machine.
-func (c AssignableVersions) Assign(m *Machine) (a Assignment) {
-	for _, v := range c {
+func (av AssignableVersions) Assign(m *Machine) (a Assignment) {
+	for _, v := range av {
 		if !v.Selects(m) {
 			continue
 		}
@@ -169,8 +169,8 @@ func (r *Release) ringKey(v *Revision) string {
 	return string(v.ScopeDigest) + v.OriginalAuthorKey()
 }
 
-// Selection returns the selection that a version was published for. v.OpenedBody must not be nil.
-func (v *Revision) Selection() Selection { return v.OpenedBody.Machines }
+// Selection returns the selection that a version was published for. r.OpenedBody must not be nil.
+func (r *Revision) Selection() Selection { return r.OpenedBody.Machines }
 
 // MachinesLacking returns the machines that lack a version, except for those that should have a later one.
 func (r *Release) MachinesLacking(v *Revision, machines []*Machine) []*Machine {

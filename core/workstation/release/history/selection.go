@@ -244,9 +244,9 @@ func (s Selection) ListsByName(m *Machine) bool {
 
 // UserSelection returns the selection that the user typed for a revision. It returns the zero value if the body is
 // unreadable, or if the selection has alternatives, which only fleet creates.
-func (v *Revision) UserSelection() Selection {
-	if v.OpenedBody == nil || len(v.Selection().Or) > 0 {
+func (r *Revision) UserSelection() Selection {
+	if r.OpenedBody == nil || len(r.Selection().Or) > 0 {
 		return Selection{}
 	}
-	return v.Selection()
+	return r.Selection()
 }

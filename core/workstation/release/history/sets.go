@@ -39,23 +39,23 @@ func (r *Release) EntrySourceRevisions(v *Revision, m *Machine) []*Revision {
 	return slices.CompactFunc(sources, func(x, y *Revision) bool { return x.EntrySetID == y.EntrySetID })
 }
 
-// suppliesEntries reports whether a machine may take its per-machine file from v's set while installing a different
+// suppliesEntries reports whether a machine may take its per-machine file from r's set while installing a different
 // version. "has" is what the machine has installed now.
-func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease) bool {
+func (r *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease) bool {
 	hasOwnEach := installing.EntriesRevision == installing.Number
 	switch {
-	case v.EntriesRevision == 0, v.EntriesRevision == installing.EntriesRevision: // v has no per-machine files, or the same ones
+	case r.EntriesRevision == 0, r.EntriesRevision == installing.EntriesRevision: // r has no per-machine files, or the same ones
 		return false
-	case hasOwnEach && v.EntriesRevision < installing.EntriesRevision: // a new --each replaces all earlier secrets
+	case hasOwnEach && r.EntriesRevision < installing.EntriesRevision: // a new --each replaces all earlier secrets
 		return false
-	case v.OnlyNewEntries: // a member has replaced some secrets for all versions
+	case r.OnlyNewEntries: // a member has replaced some secrets for all versions
 		return true
-	case v.EntriesRevision == has.EachEntryNumber, v.Number == has.Number: // the machine keeps its present secret, even in a rollback
+	case r.EntriesRevision == has.EachEntryNumber, r.Number == has.Number: // the machine keeps its present secret, even in a rollback
 		return true
 	}
 
-	// Otherwise v's secrets are used only once v is good, and only for installing a later version.
-	return IsGood(v) && v.Mark().Number < installing.Mark().Number
+	// Otherwise r's secrets are used only once r is good, and only for installing a later version.
+	return IsGood(r) && r.Mark().Number < installing.Mark().Number
 }
 
 // OverridesEntries reports whether "source" holds newer per-machine files from a member, which machines get instead of

@@ -98,12 +98,12 @@ func (r *Release) PropagateStateToPromotions() {
 	}
 }
 
-func (v *Revision) promotesBadVersion() bool {
-	return v.PromotedVersion != nil && !IsGood(v.PromotedVersion)
+func (r *Revision) promotesBadVersion() bool {
+	return r.PromotedVersion != nil && !IsGood(r.PromotedVersion)
 }
 
 // IsFailedOrCancelled reports whether the version has failed or was cancelled.
-func (v *Revision) IsFailedOrCancelled() bool { return v.State == Failed || v.State == Cancelled }
+func (r *Revision) IsFailedOrCancelled() bool { return r.State == Failed || r.State == Cancelled }
 
 // IsGood reports whether a revision has the state Good.
 func IsGood(v *Revision) bool { return v.State == Good }
@@ -113,17 +113,17 @@ func (r *Release) LastGood() *Revision { return Find(r.VersionsAndPromotions(), 
 
 // CanBeDeclaredGood reports whether a member may declare an undecided version good with fleet release keep. That is not allowed
 // if the version appears to have failed or been cancelled before its canaries succeeded.
-func (v *Revision) CanBeDeclaredGood() bool {
+func (r *Revision) CanBeDeclaredGood() bool {
 	switch {
-	case v.CanariesSucceeded:
+	case r.CanariesSucceeded:
 		return true
-	case v.JobVerdict.isFailedOrCancelled(), v.MemberVerdict.isFailedOrCancelled(): // it ended before its canaries had succeeded
+	case r.JobVerdict.isFailedOrCancelled(), r.MemberVerdict.isFailedOrCancelled(): // it ended before its canaries had succeeded
 		return false
-	case v.Batch == nil: // no evidence is left, so only the member can know
+	case r.Batch == nil: // no evidence is left, so only the member can know
 		return true
 	}
-	stopped := v.Batch.State == wire.BatchCancelled || v.Batch.State == wire.BatchFailed
-	return !stopped && v.Batch.Counts.Failed == 0
+	stopped := r.Batch.State == wire.BatchCancelled || r.Batch.State == wire.BatchFailed
+	return !stopped && r.Batch.Counts.Failed == 0
 }
 
 // CheckNotHeldOrUndecided returns an error if a version is held or undecided, so that fleet must not install it on more machines.
@@ -138,8 +138,8 @@ func (r *Release) CheckNotHeldOrUndecided(v *Revision) error {
 }
 
 // IsAborted reports whether fleet release back stopped the version's rollout and marked it as failed or cancelled.
-func (v *Revision) IsAborted() bool {
-	return v.IsFailedOrCancelled() && v.MemberVerdict != nil && v.MemberVerdict.Doc.AbortedByRollback
+func (r *Revision) IsAborted() bool {
+	return r.IsFailedOrCancelled() && r.MemberVerdict != nil && r.MemberVerdict.Doc.AbortedByRollback
 }
 
 // EachNeedingBatchLookup yields, newest first, the revisions whose batches fleet must look up at the plane. To save requests, it

@@ -26,8 +26,8 @@ type InstalledFiles struct {
 }
 
 // HasUnreadableBase reports whether the machine could use a patch, if only the command could read its installed files.
-func (m InstalledFiles) HasUnreadableBase() bool {
-	return m.VersionNumber != 0 && m.ArchiveDigest == ""
+func (f InstalledFiles) HasUnreadableBase() bool {
+	return f.VersionNumber != 0 && f.ArchiveDigest == ""
 }
 
 // ChoosePatchBases chooses the archives to make patches from: up to maxPatchBases of those that the most machines have, preferring
@@ -76,13 +76,13 @@ func WantsBaselessPatch(target *depot.ShelfArchive, bases []string, machines []I
 
 // whyFullDownload returns why a machine must download the whole archive, or "" if it need not. "useful" lists the digests of
 // the target and of its patches' bases.
-func (m InstalledFiles) whyFullDownload(useful []string) string {
+func (f InstalledFiles) whyFullDownload(useful []string) string {
 	switch {
-	case m.VersionNumber == 0:
+	case f.VersionNumber == 0:
 		return "no earlier version is installed"
-	case m.HasUnreadableBase():
+	case f.HasUnreadableBase():
 		return "this key cannot read the files of the installed version"
-	case !slices.Contains(useful, m.ArchiveDigest):
+	case !slices.Contains(useful, f.ArchiveDigest):
 		return "there is no patch from the installed version"
 	}
 	return ""

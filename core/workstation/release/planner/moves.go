@@ -209,17 +209,17 @@ func (p *Planner) ReplacementsForMoves() (copies []EntryReplacement) {
 
 // Body returns the body for the new revision that stores these files. Such a revision runs nothing, but every body
 // needs a command, so it gets a placeholder.
-func (c EntryReplacement) Body() *history.Body {
-	return &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}}, Machines: c.Machines}
+func (e EntryReplacement) Body() *history.Body {
+	return &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}}, Machines: e.Machines}
 }
 
 // FillRevision turns v, a new revision that was created from Body, into one that only changes per-machine files. The files
 // form a new set with v's number. v is good immediately, because it has no batch whose results could prove it.
-func (c EntryReplacement) FillRevision(r *history.Release, v *history.Revision) {
+func (e EntryReplacement) FillRevision(r *history.Release, v *history.Revision) {
 	v.OnlyNewEntries = true
-	v.CopiedFromSet = c.CopiedFromSet
+	v.CopiedFromSet = e.CopiedFromSet
 	v.State = history.Good
-	v.EntrySetID = history.EntrySetID{EntriesRevision: v.Number, EachName: c.SourceRevision.EachName, EntriesSignedBy: v.Signer}
+	v.EntrySetID = history.EntrySetID{EntriesRevision: v.Number, EachName: e.SourceRevision.EachName, EntriesSignedBy: v.Signer}
 	v.OwnEntryFromSet = map[string]int64{}
 	for _, m := range history.Filter(r.TeamMachines, v.Selects) {
 		v.OwnEntryFromSet[m.ID] = r.OldestAllowedNamedSet(m)

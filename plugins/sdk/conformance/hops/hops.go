@@ -281,61 +281,61 @@ func startHop(id string, who ssh.PublicKey) (*jumpServer, error) {
 	return one, err
 }
 
-func (o *jumpServer) close() {
-	o.listener.Close()
-	o.mu.Lock()
-	o.closed = true
-	o.mu.Unlock()
-	o.closeConns()
+func (s *jumpServer) close() {
+	s.listener.Close()
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.closeConns()
 }
 
-func (o *jumpServer) closeConns() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for c := range o.conns {
+func (s *jumpServer) closeConns() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
 		c.Close()
 	}
 }
 
 // trackConn records a connection, so that Close and Drop can close it.
-func (o *jumpServer) trackConn(c net.Conn) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.closed {
+func (s *jumpServer) trackConn(c net.Conn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
 		c.Close()
 		return false
 	}
-	o.conns[c] = true
+	s.conns[c] = true
 	return true
 }
 
-func (o *jumpServer) closeAndUntrack(c net.Conn) {
+func (s *jumpServer) closeAndUntrack(c net.Conn) {
 	c.Close()
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	delete(o.conns, c)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.conns, c)
 }
 
 // acceptLoop accepts connections until the listener closes.
-func (o *jumpServer) acceptLoop(wg *sync.WaitGroup) {
+func (s *jumpServer) acceptLoop(wg *sync.WaitGroup) {
 	for {
-		c, err := o.listener.Accept()
+		c, err := s.listener.Accept()
 		if err != nil {
 			return
 		}
-		if o.trackConn(c) {
+		if s.trackConn(c) {
 			wg.Go(func() {
-				defer o.closeAndUntrack(c)
-				o.serve(c)
+				defer s.closeAndUntrack(c)
+				s.serve(c)
 			})
 		}
 	}
 }
 
 // serve serves one connection until it closes.
-func (o *jumpServer) serve(c net.Conn) {
+func (s *jumpServer) serve(c net.Conn) {
 	_ = c.SetDeadline(time.Now().Add(30 * time.Second))
-	conn, channels, requests, err := ssh.NewServerConn(c, o.config)
+	conn, channels, requests, err := ssh.NewServerConn(c, s.config)
 	if err != nil {
 		return
 	}
@@ -366,11 +366,11 @@ func (o *jumpServer) serve(c net.Conn) {
 				return
 			}
 
-			if !o.trackConn(far) {
+			if !s.trackConn(far) {
 				_ = ch.Reject(ssh.ConnectionFailed, "the server is shutting down")
 				return
 			}
-			defer o.closeAndUntrack(far)
+			defer s.closeAndUntrack(far)
 
 			near, requests, err := ch.Accept()
 			if err != nil {

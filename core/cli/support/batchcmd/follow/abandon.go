@@ -33,35 +33,35 @@ func interruptedOutputReason(o wire.OrderRecord) *wire.MissingOutput {
 
 // reportAbandoned prints the JSON of a batch that fleet has stopped following, and returns cause. The orders continue, so a
 // script needs the batch ID and the results so far (R59). No task may be running.
-func (s *watchRun) reportAbandoned(cause error) error {
-	if !s.json || s.Report.StdoutErr() != nil {
+func (r *watchRun) reportAbandoned(cause error) error {
+	if !r.json || r.Report.StdoutErr() != nil {
 		return cause
 	}
 
 	name := ""
-	if slices.ContainsFunc(s.targets, func(m *watchedOrder) bool { return m.MayBeSubmitted() }) {
-		name = s.BatchName
-		s.Report.NameBatchAtForcedExit(name)
+	if slices.ContainsFunc(r.targets, func(m *watchedOrder) bool { return m.MayBeSubmitted() }) {
+		name = r.BatchName
+		r.Report.NameBatchAtForcedExit(name)
 	}
 
-	for len(s.taskResults) > 0 {
-		if t := <-s.taskResults; t.err == nil && !t.isPickUp {
-			s.applyTaskResult(t)
+	for len(r.taskResults) > 0 {
+		if t := <-r.taskResults; t.err == nil && !t.isPickUp {
+			r.applyTaskResult(t)
 		}
 	}
 
-	for _, m := range s.targets {
+	for _, m := range r.targets {
 		isUnsent := !m.MayBeSubmitted() && errors.Is(m.Err, context.Canceled) // the report calls it not begun
 		if m.resultReported || isUnsent {
 			continue
 		}
 
-		if s.wantsOutput(m) {
+		if r.wantsOutput(m) {
 			m.missingOutput = interruptedOutputReason(m.Order)
 		}
-		s.reportResult(m)
+		r.reportResult(m)
 	}
 
-	s.Report.PrintPartialJSON(name)
+	r.Report.PrintPartialJSON(name)
 	return cause
 }

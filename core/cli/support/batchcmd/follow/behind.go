@@ -11,11 +11,11 @@ import (
 
 // explainPacedBatchAhead names the paced batch that an order waits behind, because the machine itself looks idle. It asks the plane
 // once per watch.
-func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) {
+func (r *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) {
 	own := m.Order
 	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsEarlierPaused)
-	printsNotes := !s.json && !s.Report.IsQuiet()
-	if !printsNotes || !isBehind || !s.markNoteIfNew("batch ahead") {
+	printsNotes := !r.json && !r.Report.IsQuiet()
+	if !printsNotes || !isBehind || !r.markNoteIfNew("batch ahead") {
 		return
 	}
 
@@ -23,7 +23,7 @@ func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) 
 	defer cancel()
 
 	ahead := ""
-	err := s.Plane.EachOrder(ctx, wire.OrderFilter{MachineID: m.ID, State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+	err := r.Plane.EachOrder(ctx, wire.OrderFilter{MachineID: m.ID, State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
 		if isEarlierPacedOrder(o, own) {
 			ahead = o.Submitter + ":" + o.Batch
 		}
@@ -33,11 +33,11 @@ func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) 
 		return
 	}
 
-	s.notef("fleet: %s: the paced batch %s comes first, and has not reached this machine yet; to see it: %s",
-		s.Report.MachineLabel(m.Machine), ahead, command.Quote("fleet", "order", "show", ahead))
+	r.notef("fleet: %s: the paced batch %s comes first, and has not reached this machine yet; to see it: %s",
+		r.Report.MachineLabel(m.Machine), ahead, command.Quote("fleet", "order", "show", ahead))
 	if isPlainCommand := own.Kind == wire.KindRun && !own.Alone; isPlainCommand {
-		s.notef("fleet: if your command cannot wait, cancel it with %s, and rerun it on %s with --repair",
-			command.Quote("fleet", "order", "cancel", phrase.QualifiedOrderID(own)), s.Report.MachineLabel(m.Machine))
+		r.notef("fleet: if your command cannot wait, cancel it with %s, and rerun it on %s with --repair",
+			command.Quote("fleet", "order", "cancel", phrase.QualifiedOrderID(own)), r.Report.MachineLabel(m.Machine))
 	}
 }
 

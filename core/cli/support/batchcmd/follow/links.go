@@ -68,51 +68,51 @@ func NewSSHAccess(via reach.Reach) *SSHAccess {
 }
 
 // Close releases the connections. No other method may be running.
-func (l *SSHAccess) Close() {
-	if l.keptOpenAgent != nil {
-		l.keptOpenAgent.Close()
+func (s *SSHAccess) Close() {
+	if s.keptOpenAgent != nil {
+		s.keptOpenAgent.Close()
 	}
 }
 
 // Reaches implements Waker.
-func (l *SSHAccess) Reaches(m lookup.Machine) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return m.Link != nil && !l.lastAttemptFailed[m.ID]
+func (s *SSHAccess) Reaches(m lookup.Machine) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return m.Link != nil && !s.lastAttemptFailed[m.ID]
 }
 
-func (l *SSHAccess) hasReached(machine string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.everReached[machine]
+func (s *SSHAccess) hasReached(machine string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.everReached[machine]
 }
 
 // connect returns the machine's agent, and the function that releases it.
-func (l *SSHAccess) connect(ctx context.Context, one *fanout.MachineCall) (agent *reach.Agent, release func(), err error) {
+func (s *SSHAccess) connect(ctx context.Context, one *fanout.MachineCall) (agent *reach.Agent, release func(), err error) {
 	select {
-	case l.connectSlots <- struct{}{}:
-		defer func() { <-l.connectSlots }()
+	case s.connectSlots <- struct{}{}:
+		defer func() { <-s.connectSlots }()
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
 
-	if err = l.checkLoginWorthTrying(one); err == nil {
-		agent, err = l.via.OpenAgentFor(sudo.WithoutPrompts(ctx), one)
+	if err = s.checkLoginWorthTrying(one); err == nil {
+		agent, err = s.via.OpenAgentFor(sudo.WithoutPrompts(ctx), one)
 	}
 	if err == nil {
-		err = awaitAgentConnected(ctx, agent, l.outputNeedsSSH(one))
+		err = awaitAgentConnected(ctx, agent, s.outputNeedsSSH(one))
 	}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	l.lastAttemptFailed[one.ID] = err != nil
-	l.everReached[one.ID] = l.everReached[one.ID] || err == nil
+	s.lastAttemptFailed[one.ID] = err != nil
+	s.everReached[one.ID] = s.everReached[one.ID] || err == nil
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case l.keptOpenAgent == nil:
-		l.keptOpenAgent = agent
+	case s.keptOpenAgent == nil:
+		s.keptOpenAgent = agent
 		return agent, func() {}, nil
 	}
 
@@ -124,16 +124,16 @@ func (l *SSHAccess) connect(ctx context.Context, one *fanout.MachineCall) (agent
 const loginRefusalWindow = 24 * time.Hour
 
 // outputNeedsSSH reports whether no depot has the machine's output.
-func (l *SSHAccess) outputNeedsSSH(one *fanout.MachineCall) bool {
-	return l.IsOnlyOutputSource || l.NonUploadingMachines[one.ID]
+func (s *SSHAccess) outputNeedsSSH(one *fanout.MachineCall) bool {
+	return s.IsOnlyOutputSource || s.NonUploadingMachines[one.ID]
 }
 
 // checkLoginWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
-func (l *SSHAccess) checkLoginWorthTrying(one *fanout.MachineCall) error {
+func (s *SSHAccess) checkLoginWorthTrying(one *fanout.MachineCall) error {
 	if one.Link == nil {
 		return nil
 	}
-	if l.outputNeedsSSH(one) && !one.Link.UsesSudo() { // each failed sudo can send mail to root
+	if s.outputNeedsSSH(one) && !one.Link.UsesSudo() { // each failed sudo can send mail to root
 		return nil
 	}
 
@@ -177,8 +177,8 @@ func awaitAgentConnected(ctx context.Context, agent *reach.Agent, isOnlySource b
 }
 
 // RequestPickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started.
-func (l *SSHAccess) RequestPickUp(ctx context.Context, one *fanout.MachineCall, order string) (started bool, err error) {
-	agent, release, err := l.connect(l.withOptionalSSH(ctx, one, order), one)
+func (s *SSHAccess) RequestPickUp(ctx context.Context, one *fanout.MachineCall, order string) (started bool, err error) {
+	agent, release, err := s.connect(s.withOptionalSSH(ctx, one, order), one)
 	if err != nil {
 		return false, err
 	}
@@ -190,8 +190,8 @@ func (l *SSHAccess) RequestPickUp(ctx context.Context, one *fanout.MachineCall, 
 }
 
 // PreventOrderStart tells the machine's agent never to start an order.
-func (l *SSHAccess) PreventOrderStart(ctx context.Context, one *fanout.MachineCall, order string) error {
-	agent, release, err := l.connect(ctx, one)
+func (s *SSHAccess) PreventOrderStart(ctx context.Context, one *fanout.MachineCall, order string) error {
+	agent, release, err := s.connect(ctx, one)
 	if err != nil {
 		return err
 	}
@@ -202,8 +202,8 @@ func (l *SSHAccess) PreventOrderStart(ctx context.Context, one *fanout.MachineCa
 }
 
 // IsAgentUnblocked implements Waker.
-func (l *SSHAccess) IsAgentUnblocked(ctx context.Context, one *fanout.MachineCall, order string) bool {
-	agent, release, err := l.connect(l.withOptionalSSH(ctx, one, order), one)
+func (s *SSHAccess) IsAgentUnblocked(ctx context.Context, one *fanout.MachineCall, order string) bool {
+	agent, release, err := s.connect(s.withOptionalSSH(ctx, one, order), one)
 	if err != nil {
 		return false
 	}
@@ -233,8 +233,8 @@ func FindOrderSession(ctx context.Context, agent *reach.Agent, order string) (wi
 }
 
 // printOutputFrom writes the output of an order from an offset on, and returns the offset up to which it has written.
-func (l *SSHAccess) printOutputFrom(ctx context.Context, one *fanout.MachineCall, order string, from int64) (at int64, err error) {
-	agent, release, err := l.connect(ctx, one)
+func (s *SSHAccess) printOutputFrom(ctx context.Context, one *fanout.MachineCall, order string, from int64) (at int64, err error) {
+	agent, release, err := s.connect(ctx, one)
 	if err != nil {
 		return from, err
 	}

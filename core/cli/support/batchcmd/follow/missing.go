@@ -16,15 +16,15 @@ import (
 const codeOutputStays = "no_route"
 
 // recordMissingOutput records why fleet does not have all output of a target. err is the failure of the last attempt.
-func (s *watchRun) recordMissingOutput(m *watchedOrder, err error) {
+func (r *watchRun) recordMissingOutput(m *watchedOrder, err error) {
 	again := outputHint(phrase.QualifiedOrderID(m.Order)).Sentence()
 	switch {
-	case err == nil || !s.OutputSource.Reaches(m.Machine):
+	case err == nil || !r.OutputSource.Reaches(m.Machine):
 		m.missingOutput = &wire.MissingOutput{Code: codeOutputStays, Message: "the machine is not reachable over SSH", Hint: again}
-		if s.SuggestDepot {
+		if r.SuggestDepot {
 			m.missingOutput.Hint += "\n" + DepotHint.Sentence()
 		}
-		s.warnOfUnreachableOutput(m.Target)
+		r.warnOfUnreachableOutput(m.Target)
 	case errors.Is(err, ErrNotUploaded):
 		m.missingOutput = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
 	default:
@@ -33,42 +33,42 @@ func (s *watchRun) recordMissingOutput(m *watchedOrder, err error) {
 	}
 }
 
-func (s *watchRun) warnOfUnreachableOutput(m batch.Target) {
+func (r *watchRun) warnOfUnreachableOutput(m batch.Target) {
 	advice := ""
-	if s.SuggestDepot {
+	if r.SuggestDepot {
 		advice = "; " + DepotHint.Sentence()
 	}
 	switch {
-	case s.Report.OmitsSuccesses(), !s.markNoteIfNew("output stays"):
-	case s.singleMachine:
-		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.DisplayName(), advice)
+	case r.Report.OmitsSuccesses(), !r.markNoteIfNew("output stays"):
+	case r.singleMachine:
+		r.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.DisplayName(), advice)
 	default:
-		s.notef("fleet: the output remains on machines that are not reachable over SSH, such as %s%s", s.Report.MachineLabel(m.Machine), advice)
+		r.notef("fleet: the output remains on machines that are not reachable over SSH, such as %s%s", r.Report.MachineLabel(m.Machine), advice)
 	}
 }
 
 // warnOfMissingOutput names the machines whose output fleet has failed to get, once for each kind of cause.
-func (s *watchRun) warnOfMissingOutput() {
+func (r *watchRun) warnOfMissingOutput() {
 	var firsts []*wire.MissingOutput
 	names := map[string][]string{}
-	for _, m := range s.targets {
-		isUnwanted := s.Report.OmitsSuccesses() && !m.Order.Failed()
+	for _, m := range r.targets {
+		isUnwanted := r.Report.OmitsSuccesses() && !m.Order.Failed()
 		if m.missingOutput == nil || m.missingOutput.Code == codeOutputStays || isUnwanted {
 			continue
 		}
 		if names[m.missingOutput.Code] == nil {
 			firsts = append(firsts, m.missingOutput)
 		}
-		names[m.missingOutput.Code] = append(names[m.missingOutput.Code], s.Report.MachineLabel(m.Machine))
+		names[m.missingOutput.Code] = append(names[m.missingOutput.Code], r.Report.MachineLabel(m.Machine))
 	}
 
 	for _, missing := range firsts {
 		failure := fault.New(fault.Failure, missing.Code, "cannot get all of the output: %s", missing.Message)
 		failure.Hint = missing.Hint
 		if len(names[missing.Code]) > 1 {
-			failure = failure.WithSteps(outputHint(s.BatchName))
+			failure = failure.WithSteps(outputHint(r.BatchName))
 		}
-		PrintFailure(s.Report.ProgressSafeCall().Call, "fleet: "+phrase.JoinNamesTruncated(names[missing.Code]), failure)
+		PrintFailure(r.Report.ProgressSafeCall().Call, "fleet: "+phrase.JoinNamesTruncated(names[missing.Code]), failure)
 	}
 }
 

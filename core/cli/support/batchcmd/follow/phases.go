@@ -51,13 +51,13 @@ func (o SSHOrDepotOutput) printAcrossBoots(ctx context.Context, one *fanout.Mach
 // announcePhase prints a message when an order enters a phase after its script, once per phase. It stays silent if fleet is
 // printing the order's output, where the machine announces its phases itself. The plane learns of a phase later, so
 // this message would appear out of order.
-func (s *watchRun) announcePhase(m *watchedOrder) {
+func (r *watchRun) announcePhase(m *watchedOrder) {
 	phase := m.Order.Phase
-	if s.printsOutputOf(m) || s.json || s.Report.GroupsOutput() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
+	if r.printsOutputOf(m) || r.json || r.Report.GroupsOutput() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
-	if s.markNoteIfNew("phase " + m.ID + " " + phase) {
-		s.notef("fleet: %s: phase %s", s.Report.MachineLabel(m.Machine), phase)
+	if r.markNoteIfNew("phase " + m.ID + " " + phase) {
+		r.notef("fleet: %s: phase %s", r.Report.MachineLabel(m.Machine), phase)
 	}
 }
 
@@ -82,15 +82,15 @@ func failedOutputHint(name string) remedy.Step {
 }
 
 // printsOutputOf reports whether the user gets the whole output of a target.
-func (s *watchRun) printsOutputOf(m *watchedOrder) bool {
-	return s.OutputSource != nil && m.missingOutput == nil
+func (r *watchRun) printsOutputOf(m *watchedOrder) bool {
+	return r.OutputSource != nil && m.missingOutput == nil
 }
 
 // exitCause explains the exit code of a target. It has no hint if the output has already shown the cause.
-func (s *watchRun) exitCause(m *watchedOrder) fanout.ExitCause {
+func (r *watchRun) exitCause(m *watchedOrder) fanout.ExitCause {
 	cause := fanout.ExitCause{Message: phrase.DescribeOrderFailure(m.Order)}
-	if !s.printsOutputOf(m) {
-		cause.Hint = failedOutputHint(s.BatchName).Sentence()
+	if !r.printsOutputOf(m) {
+		cause.Hint = failedOutputHint(r.BatchName).Sentence()
 	}
 	return cause
 }

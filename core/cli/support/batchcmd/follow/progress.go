@@ -17,9 +17,9 @@ type downloadProgress struct {
 
 // printDownloadProgress prints a download's progress at every 10%, and why it is stuck, if it is. In a batch larger than
 // maxProgressMachines, it names only one machine per reason.
-func (s *watchRun) printDownloadProgress(m *watchedOrder) {
+func (r *watchRun) printDownloadProgress(m *watchedOrder) {
 	d := m.Order.DownloadProgress
-	if d == nil || s.json {
+	if d == nil || r.json {
 		return
 	}
 
@@ -29,16 +29,16 @@ func (s *watchRun) printDownloadProgress(m *watchedOrder) {
 	}
 
 	m.lastShownProgress = now
-	name := s.Report.MachineLabel(m.Machine)
+	name := r.Report.MachineLabel(m.Machine)
 	description := phrase.DescribeDownloadProgress(*d)
 	if cause := describeStuckDownload(d.StuckReason); cause != "" {
 		description += " (" + cause + ")"
 	}
 
-	if len(s.targets) <= maxProgressMachines {
-		s.notef("fleet: %s: %s", name, description)
-	} else if s.markNoteIfNew("download " + describeStuckDownload(d.StuckReason)) {
-		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(s.BatchName))
+	if len(r.targets) <= maxProgressMachines {
+		r.notef("fleet: %s: %s", name, description)
+	} else if r.markNoteIfNew("download " + describeStuckDownload(d.StuckReason)) {
+		r.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(r.BatchName))
 	}
 }
 

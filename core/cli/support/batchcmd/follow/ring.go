@@ -24,25 +24,25 @@ type ringWaves struct {
 
 // ringUnheldOrders wakes the machines whose orders pacing no longer holds. When one slot is free, the plane shows every waiting
 // order as ready. The watch therefore rings one machine, and twice as many each time that this was not enough.
-func (s *watchRun) ringUnheldOrders(ctx context.Context) {
-	if s.Bells == nil {
+func (r *watchRun) ringUnheldOrders(ctx context.Context) {
+	if r.Bells == nil {
 		return
 	}
 
 	var ready []*watchedOrder
-	for _, m := range s.targets {
+	for _, m := range r.targets {
 		m.needsRing = m.needsRing || slices.ContainsFunc(m.Order.WaitsFor, isPacingHold)
-		if m.needsRing && m.Err == nil && s.awaitsCheckIn(m) {
+		if m.needsRing && m.Err == nil && r.awaitsCheckIn(m) {
 			ready = append(ready, m)
 		}
 	}
 
-	waves := &s.ringWaves
+	waves := &r.ringWaves
 	if len(ready) == 0 {
 		waves.lastSize = 0
 		return
 	}
-	if waves.lastSize > 0 && s.follower.lastFullPollAt.Sub(waves.lastAt) < ringWaveInterval {
+	if waves.lastSize > 0 && r.follower.lastFullPollAt.Sub(waves.lastAt) < ringWaveInterval {
 		return
 	}
 
@@ -53,8 +53,8 @@ func (s *watchRun) ringUnheldOrders(ctx context.Context) {
 		m.needsRing = false
 		machines = append(machines, m.ID)
 	}
-	if s.Bells.Ring(ctx, machines) {
-		s.follower.pollSooner()
+	if r.Bells.Ring(ctx, machines) {
+		r.follower.pollSooner()
 	}
 }
 

@@ -16,20 +16,20 @@ import (
 const barWidth = 12
 
 // showStatus updates the status line. "counts" is as for statusLine.
-func (s *watchRun) showStatus(counts map[string]int) {
-	elapsed := time.Since(s.startedAt)
-	if s.Report.PrefixesLines() || len(s.targets) != 1 {
-		s.Report.SetProgress(statusLine(s.Report.Counts(), counts, elapsed))
+func (r *watchRun) showStatus(counts map[string]int) {
+	elapsed := time.Since(r.startedAt)
+	if r.Report.PrefixesLines() || len(r.targets) != 1 {
+		r.Report.SetProgress(statusLine(r.Report.Counts(), counts, elapsed))
 		return
 	}
 
-	only := s.targets[0]
+	only := r.targets[0]
 	doing := describeActivity(only.Order)
 	if only.agentReportedStart && only.Order.State == wire.OrderWaiting && only.Order.DownloadProgress == nil { // the plane hears of the start later
 		doing = "running"
 	}
 	if !only.resultReported {
-		s.Report.SetProgress(fmt.Sprintf("[%v] %s: %s", elapsed.Truncate(time.Second), s.Report.MachineLabel(only.Machine), doing))
+		r.Report.SetProgress(fmt.Sprintf("[%v] %s: %s", elapsed.Truncate(time.Second), r.Report.MachineLabel(only.Machine), doing))
 	}
 }
 
