@@ -133,6 +133,7 @@ func (t *theftRun) removeFromTeam(ctx context.Context) error {
 
 // removeKeys returns the removal, even if the keys were already gone. It returns a nil removal if it could not take them out of the list.
 func (t *theftRun) removeKeys(ctx context.Context, request team.Removal) (done *removal, err error) {
+	request.MayBeDone = true
 	err = t.step(ctx, func(c *factory.Call, p *localstate.Plane) error {
 		r := &removal{Removal: request, isBrief: t.isBrief()}
 		if err := r.revoke(ctx, c, p, func(review *team.Review) error { return t.acceptReview(ctx, c, review) }); err != nil {

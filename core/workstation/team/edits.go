@@ -64,7 +64,7 @@ func (r *Removal) Apply(ctx context.Context, deps Deps, agree func(*Review) erro
 	list, keys, err := r.NextList(&editor.Accepted.View, time.Now())
 	switch {
 	case err != nil:
-	case len(keys) == 0 && r.Distrust && !deps.IsBrief:
+	case len(keys) == 0 && r.Distrust && !r.MayBeDone:
 		deps.Notef("fleet: these keys were already removed by an earlier member list, so --distrust has nothing to discard")
 	case len(keys) == 0:
 	case r.Distrust:

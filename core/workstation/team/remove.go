@@ -21,6 +21,8 @@ type Removal struct {
 	StolenAt time.Time
 	// KeepsTeamChanges makes StolenAt apply only at the plane, because the team's changes cannot be reverted by time.
 	KeepsTeamChanges bool
+	// MayBeDone says that the caller expects that the keys may be gone already, as when it continues the response to a theft.
+	MayBeDone bool
 }
 
 // NextList returns the member list after the removal, and the fingerprints of the removed keys. It returns no

@@ -45,9 +45,7 @@ func (t *Theft) FollowUps(v *teamdir.View) (tasks FollowUps) {
 
 	tasks.Add(t.victimFollowUps(v)...)
 	for _, job := range t.Jobs {
-		if v.MemberList.Member(job.Name) == nil {
-			tasks.Add(FollowUpf(Broken, "Make a new key where %s runs, and add it", job.Name).WithCommand(job.AddAgain))
-		}
+		tasks.Add(FollowUpf(Broken, "Unless you already have, make a new key where %s runs, and add it", job.Name).WithCommand(job.AddAgain))
 	}
 
 	losses := t.Losses // a job's key may have been on the laptop, so it must not come back

@@ -55,7 +55,7 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, DescribeState(v.State), fallback)
 }
 
-// isSuperseded reports whether the latest version change takes v's place, because v has finished or has the same scope.
+// isSuperseded reports whether the latest version change takes v's place, because v is good or has the same scope.
 func (r *Release) isSuperseded(v *Revision) bool {
 	latest := r.LatestVersionChange()
 	if v == latest {

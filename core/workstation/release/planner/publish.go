@@ -194,8 +194,8 @@ func (draft Publication) CheckJobNotUndoingRollback(r *history.Release, own team
 func (draft Publication) earlierPublication(r *history.Release) *history.Revision {
 	last := findPublication(r, draft.Version)
 	ofOtherRing := history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool {
-		isSamePublication := v.Version == draft.Version && v.PromotesNumber == 0
-		return isSamePublication && !bytes.Equal(v.ScopeDigest, last.ScopeDigest) && draft.repeats(r, v)
+		publishesSameVersion := v.Version == draft.Version && v.PromotesNumber == 0
+		return publishesSameVersion && !bytes.Equal(v.ScopeDigest, last.ScopeDigest) && draft.repeats(r, v)
 	})
 	return cmp.Or(ofOtherRing, last)
 }
