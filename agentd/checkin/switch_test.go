@@ -32,8 +32,7 @@ func TestSwitchInRenewalIsSignedWithCertificateKey(t *testing.T) { // R27
 			r.ask(wire.KindMTLS)
 			time.Sleep(2 * time.Minute)
 			r.withLock(func() { r.down = unreachable })
-			time.Sleep(5 * time.Minute)
-			synctest.Wait()
+			synctest.Sleep(5 * time.Minute)
 
 			via, key := &switchingSide{row: r}, l.MutualTLS.Certs.KeyToPresent()
 			if err := l.obtainCertificate(t.Context(), via, key); err != nil {

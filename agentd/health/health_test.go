@@ -74,8 +74,7 @@ func (m *machine) write(name, content string) {
 // after lets time pass, and checks which files have a warning then.
 func (m *machine) after(d time.Duration, failing ...string) {
 	m.t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	var want []wire.Blocker
 	for _, name := range failing {
 		want = append(want, wire.Blocker{Code: "health_failing", Severity: "warn", Detail: "the health check " + name + " fails", Remedy: remedy})

@@ -207,8 +207,7 @@ func TestMachinePollsFastOnlyWhileAllowed(t *testing.T) {
 	onBench(t, func(b bench) {
 		b.plane.nextS = 0.001
 		b.r.OnCheckIn(true)
-		time.Sleep(9 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(9 * time.Second)
 		if said := b.plane.take(); len(said) != 5 {
 			t.Errorf("want a claim every two seconds, got %q", said)
 		}
@@ -217,8 +216,7 @@ func TestMachinePollsFastOnlyWhileAllowed(t *testing.T) {
 		b.plane.nextS = 900
 		b.plane.mu.Unlock()
 
-		time.Sleep(24 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(24 * time.Hour)
 		if said := b.plane.take(); len(said) != 1 {
 			t.Errorf("an idle machine sends %q", said)
 		}

@@ -160,8 +160,7 @@ func TestRunnerRenewsClaims(t *testing.T) {
 		w, p, hands := running(t)
 		hands("a")
 		w.r.OnCheckIn(true)
-		time.Sleep(101 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(101 * time.Second)
 		if got := p.take(); !slices.Equal(got[len(got)-1:], []string{"renew a"}) {
 			t.Errorf(`requests: got %q, want "renew a" last`, got)
 		}
@@ -181,8 +180,7 @@ func TestRunnerReportsAgainAfterNextCheckIn(t *testing.T) { // R19, R38
 		}
 
 		w.r.wakeUp()
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		if got := p.take(); !slices.Equal(got, []string{"a done"}) {
 			t.Errorf("while the plane does not answer: %q", got)
 		}

@@ -135,8 +135,7 @@ func (m *machine) after(d time.Duration, change func()) {
 	change()
 	m.mu.Unlock()
 	m.uploader.NotifySessionChange()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (m *machine) print(text string) {

@@ -65,16 +65,14 @@ func TestSessionHangsUpThreeMinutesAfterItsLastClient(t *testing.T) {
 				s.adoptCommand(&command{job: &job{}, stdin: stdin, outputs: []*os.File{stdout}})
 				c.client(t, s)
 
-				time.Sleep(c.after - time.Second)
-				synctest.Wait()
+				synctest.Sleep(c.after - time.Second)
 				if stdin.closed.Load() {
 					t.Fatal("the session has hung up too early")
 				}
 				if c.after == never {
 					return
 				}
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				if _, err := stdout.Stat(); err == nil || !stdin.closed.Load() {
 					t.Errorf("the input is closed: %t; the output: %v", stdin.closed.Load(), err)
 				}
@@ -123,8 +121,7 @@ func TestIdleInputEndsWithItsClient(t *testing.T) { // R34
 					go keepUp(nc, r)
 				}
 
-				time.Sleep(row.after - time.Second)
-				synctest.Wait()
+				synctest.Sleep(row.after - time.Second)
 				if stdin.closed.Load() || s.isInputCut.Load() {
 					t.Fatal("the input ended too early")
 				}
@@ -132,8 +129,7 @@ func TestIdleInputEndsWithItsClient(t *testing.T) { // R34
 					return
 				}
 
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				if _, err := stdout.Stat(); err != nil || !stdin.closed.Load() || !s.isInputCut.Load() {
 					t.Errorf("input closed: %t, reported: %t, output: %v; want only the input closed", stdin.closed.Load(), s.isInputCut.Load(), err)
 				}
@@ -175,8 +171,7 @@ func TestLastFramesCountAfterFailedWrite(t *testing.T) {
 					near.Write(row.lastFrames)
 					near.Close()
 				}
-				time.Sleep(row.after)
-				synctest.Wait()
+				synctest.Sleep(row.after)
 				if !stdin.closed.Load() {
 					t.Error("the session has not hung up")
 				}

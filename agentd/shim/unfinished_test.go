@@ -22,8 +22,7 @@ func TestEarlyAndLaterOutputIsFlushedWithinASecond(t *testing.T) { // R47
 			}
 
 			wantFlushed := func(which string) {
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				if err := disk.Check(dir); err != nil {
 					t.Errorf("%s output: %v", which, err)
 				}

@@ -212,8 +212,7 @@ func TestSinkContinuesInNewFileAfterReopen(t *testing.T) {
 			t.Fatal("the sink reports no error")
 		}
 
-		time.Sleep(retryDelay)
-		synctest.Wait()
+		synctest.Sleep(retryDelay)
 		for name, want := range map[string]int{file + ".1": 2, file: 3} {
 			if text, _ := os.ReadFile(name); strings.Count(string(text), "\n") != want {
 				t.Errorf("%s should have %d entries:\n%s", name, want, text)

@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -66,8 +65,7 @@ func fullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	time.Sleep(retryDelay)
-	synctest.Wait()
+	synctest.Sleep(retryDelay)
 	if n := strings.Count(read(), "\n"); n != len(all) {
 		t.Fatalf("the file has %d entries, want %d", n, len(all))
 	}

@@ -30,8 +30,7 @@ func TestStartWithClockTwoYearsAheadDeletesNothing(t *testing.T) {
 			}
 			defer st.Close()
 
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			_, invited, err := st.Persons(t.Context(), began)
 			if err != nil {
 				t.Fatal(err)

@@ -177,8 +177,7 @@ func TestSpreadingCauseSendsFewEventsAndDelaysNoOther(t *testing.T) {
 		p.expect(10*time.Second, "k000 has the warning health_failing")
 		p.spread(unhealthy, 13*time.Minute, all[1:])
 		p.set("db", cloned)
-		time.Sleep(10 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Second)
 		p.locked(func() {
 			if !slices.Contains(p.sent, "two machines seem to use the credential of db") {
 				t.Error("an event with another cause was delayed")

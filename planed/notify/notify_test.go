@@ -105,8 +105,7 @@ func (p *plane) end(id, state string, exit *int) {
 // expect lets the simulated time pass, and compares the summaries that were sent meanwhile.
 func (p *plane) expect(wait time.Duration, want ...string) {
 	p.t.Helper()
-	time.Sleep(wait)
-	synctest.Wait()
+	synctest.Sleep(wait)
 	var got []string
 	p.locked(func() { got, p.sent = p.sent, nil })
 	if !slices.Equal(got, want) {

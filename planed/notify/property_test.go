@@ -49,8 +49,7 @@ func TestLastMessageAboutEachMachineIsTrue(t *testing.T) {
 					}
 					p.setOffline(false)
 					p.reject()
-					time.Sleep(15 * time.Minute)
-					synctest.Wait()
+					synctest.Sleep(15 * time.Minute)
 					p.locked(p.checkBeliefs)
 				}
 			})

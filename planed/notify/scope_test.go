@@ -148,8 +148,7 @@ func (c *customers) serve(customer string) (stop func()) {
 // expect lets the simulated time pass, and compares the summaries that a customer has received meanwhile.
 func (c *customers) expect(wait time.Duration, customer string, want ...string) []wire.ScopedNotification {
 	c.t.Helper()
-	time.Sleep(wait)
-	synctest.Wait()
+	synctest.Sleep(wait)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

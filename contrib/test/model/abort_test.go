@@ -53,8 +53,7 @@ func (g *moveRun) returnsInTime(b *box) bool {
 	process.mu.Unlock()
 
 	began := time.Now()
-	time.Sleep(limit)
-	synctest.Wait()
+	synctest.Sleep(limit)
 	if g.row(b.id).LastCheckIn.Before(began) || g.refuses(g.planeOf(b.disk.images()[0])) {
 		g.r.Fatalf("%s is still cut off after %s; the URL %s is gone: %t", b.id, limit, p.URL, gone)
 	}

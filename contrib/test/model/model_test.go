@@ -104,8 +104,7 @@ func TestMachineReturnsAfterPlaneForgotRotations(t *testing.T) { // R21
 		}
 
 		w.start(b)
-		time.Sleep(25 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(25 * time.Hour)
 
 		backup, err := os.ReadFile(w.plane.path())
 		if err != nil {

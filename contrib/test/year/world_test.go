@@ -126,8 +126,7 @@ func exists(dir, name string) bool {
 
 // wait lets servers and machines work.
 func (w *world) wait(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // rest is long enough for a machine to check in twice, and to run its orders.

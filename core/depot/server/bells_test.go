@@ -185,8 +185,7 @@ func TestRingsDoNotPileUpBehindMachineThatDoesNotRead(t *testing.T) { // R64
 			t.Errorf("%d rings wait behind the echo, want 1", got)
 		}
 
-		time.Sleep(bellWriteTimeout / 2)
-		synctest.Wait()
+		synctest.Sleep(bellWriteTimeout / 2)
 		if got := held.Load(); got != 0 {
 			t.Errorf("%d rings still wait after the echo's deadline", got)
 		}

@@ -39,8 +39,7 @@ func TestOldestUnauthenticatedConnectionsAreClosed(t *testing.T) { // R19
 			time.Sleep(time.Millisecond)
 		}
 
-		time.Sleep(authGracePeriod)
-		synctest.Wait()
+		synctest.Sleep(authGracePeriod)
 		for i, c := range all {
 			if known.closed || c.closed != (i < len(all)-maxPastGrace) {
 				t.Fatalf("stranger %d is closed: %t; the known caller: %t", i, c.closed, known.closed)

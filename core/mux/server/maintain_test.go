@@ -72,8 +72,7 @@ func TestNamesAreRefreshedOnlyAfterCommand(t *testing.T) { // R56
 			refreshes bool
 		}{{"a shell opens", 1, true}, {"it stays open", 0, false}, {"a command starts", 1, true}, {"it ends", -1, false}} {
 			s.addClients(step.clients)
-			time.Sleep(refreshWindow)
-			synctest.Wait()
+			synctest.Sleep(refreshWindow)
 			if n := refreshes.Swap(0); (n >= int64(refreshWindow/refreshInterval)) != step.refreshes || (n > 0) != step.refreshes {
 				t.Errorf("%s: got %d refreshes", step.name, n)
 			}

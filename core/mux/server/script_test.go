@@ -74,8 +74,7 @@ func (m *scriptMux) begin(id string) (end func() error, isAdmitted bool) {
 }
 
 func (m *scriptMux) runsAfter(d time.Duration) bool {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	select {
 	case <-m.exited:
 		return false

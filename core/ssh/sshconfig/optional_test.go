@@ -131,8 +131,7 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 			{"a hang", true, 11 * time.Second, true},
 		} {
 			setEcho(step.echo)
-			time.Sleep(step.lasts)
-			synctest.Wait()
+			synctest.Sleep(step.lasts)
 			if got := wasCanceledAsUnneeded(ctx); got != step.stopped {
 				t.Fatalf("after %s: got stopped = %t, want %t", step.name, got, step.stopped)
 			}

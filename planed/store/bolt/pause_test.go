@@ -25,8 +25,7 @@ func TestPausedPlaneMakesNobodyAbsent(t *testing.T) { // R19
 			return word
 		}
 		early := now()
-		time.Sleep(5 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Minute)
 		late := now()
 
 		paused.Store(int64(time.Hour)) // both clocks advance, and no goroutine runs

@@ -237,8 +237,7 @@ func (w *world) copyDir(from string) string {
 }
 
 func wait(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // output collects what a command prints.
