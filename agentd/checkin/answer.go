@@ -59,8 +59,8 @@ func (l *Loop) recordUnauthorized() (deleted bool) {
 
 // handleCheckInFailure is called after a failed check-in. It returns the time until the next check-in.
 func (l *Loop) handleCheckInFailure(cred credential.Credential, err error, now time.Time) time.Duration {
-	var r *plane.Refusal
-	if !errors.As(err, &r) {
+	r, ok := errors.AsType[*plane.Refusal](err)
+	if !ok {
 		l.revertToCertificate()
 		return l.pacer.delayAfterFailure()
 	}

@@ -76,8 +76,8 @@ func explainPermanentFailure(failure error, file *join.Admission) error {
 		return fault.New(fault.Refused, tooold.CodePlane, "%w", failure).WithHint("update planed on all replicas, and admit the machine again")
 	}
 
-	var r *plane.Refusal
-	if !errors.As(failure, &r) {
+	r, ok := errors.AsType[*plane.Refusal](failure)
+	if !ok {
 		return nil
 	}
 

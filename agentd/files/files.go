@@ -412,7 +412,7 @@ func (f *Files) removeTree(name string) error {
 	}
 	defer parent.Close()
 	err = rmtree.RemoveIn(parent, base, name)
-	if mounted := new(rmtree.SkippedMountsError); errors.As(err, &mounted) {
+	if mounted, ok := errors.AsType[*rmtree.SkippedMountsError](err); ok {
 		return wire.NewRefusal(wire.CodeConflict, "%v", mounted)
 	}
 	return err

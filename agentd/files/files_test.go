@@ -24,7 +24,7 @@ func newFiles(t *testing.T) (*Files, string) {
 }
 
 func code(err error) string {
-	if e := new(wire.Refusal); errors.As(err, &e) {
+	if e, ok := errors.AsType[*wire.Refusal](err); ok {
 		return e.Code
 	}
 	if err != nil {

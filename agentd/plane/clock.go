@@ -45,8 +45,8 @@ func describeDuration(d time.Duration) string {
 // its validity period. It returns nil if the host name or the chain is wrong too, as with a captive portal's
 // expired certificate.
 func (c *Client) diagnoseClockSkew(err error, now time.Time) *ClockError {
-	var failed *tls.CertificateVerificationError
-	if !errors.As(err, &failed) || len(failed.UnverifiedCertificates) == 0 {
+	failed, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	if !ok || len(failed.UnverifiedCertificates) == 0 {
 		return nil
 	}
 

@@ -67,8 +67,8 @@ func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, ma
 		}
 		if !errors.Is(err, errSendFull) {
 			c.shortForm.suspendAfterFailure()
-			var refused *Refusal
-			if !errors.As(err, &refused) || refused.Code != "" {
+			refused, ok := errors.AsType[*Refusal](err)
+			if !ok || refused.Code != "" {
 				return answer, err
 			}
 		}

@@ -42,7 +42,7 @@ func (e *startError) Unwrap() error { return e.errno }
 
 // execErrno returns the error number if err comes from syscall.Exec or os.StartProcess.
 func execErrno(err error) (syscall.Errno, bool) {
-	if e := new(fs.PathError); errors.As(err, &e) && e.Op == "fork/exec" {
+	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "fork/exec" {
 		err = e.Err
 	}
 	errno, ok := err.(syscall.Errno)

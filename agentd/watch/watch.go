@@ -272,7 +272,7 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 			}
 		default:
 			d := wire.ErrorDetail{Code: wire.CodeInternal, Message: fmt.Sprint(err)}
-			if e := new(wire.Refusal); errors.As(err, &e) {
+			if e, ok := errors.AsType[*wire.Refusal](err); ok {
 				d = wire.ErrorDetail{Code: e.Code, Message: e.Msg, Hint: e.Hint}
 			}
 			t.report(wire.WatchEvent{Event: wire.WatchEnded, Error: &d})

@@ -32,7 +32,7 @@ func (m *Manager) RunCleanupScript(ctx context.Context, name string, env map[str
 	}
 
 	tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.CleanupScript, env)
-	if notStarted := new(wire.Refusal); errors.As(err, &notStarted) {
+	if notStarted, ok := errors.AsType[*wire.Refusal](err); ok {
 		return nil, notStarted
 	}
 	if err != nil {

@@ -101,8 +101,8 @@ func (h *keyHome) checkSigns(t *testing.T, named string) {
 func TestEncryptedKeyGetsHintToLoadIt(t *testing.T) {
 	h := newKeyHome(t)
 	_, _, err := OpenLoginKey(h.call, "--key", "", nil)
-	var f *fault.Error
-	if !errors.As(err, &f) || f.Code != "no_key" {
+	f, ok := errors.AsType[*fault.Error](err)
+	if !ok || f.Code != "no_key" {
 		t.Fatalf("got %v", err)
 	}
 	if !strings.Contains(f.Hint, "ssh-add "+h.dir+"/.ssh/id_ed25519") || strings.Contains(f.Hint, "ssh-keygen") {

@@ -39,8 +39,8 @@ func (t TouchAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.Adm
 
 // IsTouchRequired reports whether the plane has asked for the signature of a security key.
 func IsTouchRequired(err error) bool {
-	var f *fault.Error
-	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired
+	f, ok := errors.AsType[*fault.Error](err)
+	return ok && f.Code == wire.CodeTouchRequired
 }
 
 // chooseSecurityKey picks a hardware security key from the ssh-agent. It prefers the login key. Failing that, the

@@ -181,8 +181,8 @@ func TestPluginsOfUnsafeOrTruncatedLockAreRefused(t *testing.T) { // R40
 			t.Fatal(err)
 		}
 		_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
-		var e *fault.Error
-		if !errors.As(err, &e) || e.Code != plugin.CodeNotTaken || !strings.Contains(e.Msg, lock.FileName) {
+		e, ok := errors.AsType[*fault.Error](err)
+		if !ok || e.Code != plugin.CodeNotTaken || !strings.Contains(e.Msg, lock.FileName) {
 			t.Errorf("%s: bad lock file: got %v, want a refusal that names it", name, err)
 		}
 	}
@@ -296,8 +296,8 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 			c.Timeouts.Describe = time.Second
 		}
 		_, err := install(timeoutContext(t, time.Minute), c, path)
-		var e *fault.Error
-		if !errors.As(err, &e) || e.Code != code {
+		e, ok := errors.AsType[*fault.Error](err)
+		if !ok || e.Code != code {
 			t.Errorf("%s: want %s, got %v", path, code, err)
 		}
 	}

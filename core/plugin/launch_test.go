@@ -130,8 +130,8 @@ func clear(t *testing.T, err error, code, path, says string) {
 		t.Fatal("no error")
 	}
 
-	var e *fault.Error
-	if !errors.As(err, &e) {
+	e, ok := errors.AsType[*fault.Error](err)
+	if !ok {
 		t.Fatalf("not a fault: %v", err)
 	}
 	if e.Code != code {
@@ -418,8 +418,8 @@ func TestPluginInheritsNoSecretVariables(t *testing.T) { // R40
 func TestMissingPluginErrorNamesDirectories(t *testing.T) { // R41
 	c, d := home(t)
 	_, err := c.LaunchServiceManager(timeoutContext(t, time.Second), "upstart")
-	var e *fault.Error
-	if !errors.As(err, &e) || e.Code != plugin.CodeMissing {
+	e, ok := errors.AsType[*fault.Error](err)
+	if !ok || e.Code != plugin.CodeMissing {
 		t.Fatalf("missing plugin: got %v, want plugin.CodeMissing", err)
 	}
 	for _, w := range []string{"fleet-service-upstart", "9.9.9", filepath.Join(d, "own"), filepath.Join(d, "mine")} {

@@ -92,8 +92,8 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	}
 
 	_, err = owner.Machine(ctx, b.id)
-	var gone *planeclient.MachineDeletedError
-	if !errors.As(err, &gone) || exitOf(err) != fault.NotFound || gone.Deleted.By != "person:dana" || gone.Deleted.CredentialLastPresented == nil {
+	gone, ok := errors.AsType[*planeclient.MachineDeletedError](err)
+	if !ok || exitOf(err) != fault.NotFound || gone.Deleted.By != "person:dana" || gone.Deleted.CredentialLastPresented == nil {
 		t.Fatalf("deleted machine: got %v, want a record of dana's deletion and its last request", err)
 	}
 

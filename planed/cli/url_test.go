@@ -39,8 +39,8 @@ func (p *plane) moves(version int64, url string) wire.MaterialStatement {
 
 func refusedWith(t *testing.T, err error, code, words string) {
 	t.Helper()
-	var f *fault.Error
-	if !errors.As(err, &f) || f.Code != code || !strings.Contains(f.Error(), words) {
+	f, ok := errors.AsType[*fault.Error](err)
+	if !ok || f.Code != code || !strings.Contains(f.Error(), words) {
 		t.Errorf("%v, not %s: %s", err, code, words)
 	}
 }

@@ -289,8 +289,8 @@ func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 		"a third one during a rotation":       {at(t, wire.StepRoll, false), one, &three, true, 1, true},
 	} {
 		_, err := test.s.AdoptLocalValues(test.primary, test.secondary, t0)
-		var retired *RetiredError
-		if errors.As(err, &retired) != test.retired || (err != nil) != test.retired {
+		_, ok := errors.AsType[*RetiredError](err)
+		if ok != test.retired || (err != nil) != test.retired {
 			t.Errorf("%s: AdoptLocalValues: got %v, want an error only for a retired version", name, err)
 		}
 		if test.s.CurrentVersion != test.version || test.s.Running() != test.running {

@@ -283,8 +283,8 @@ func (w *world) input(stdin, name string, args ...string) result {
 	err := c.Run()
 	w.lab.Charge(c.ProcessState)
 
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
+	_, ok := errors.AsType[*exec.ExitError](err)
+	if err != nil && !ok {
 		w.t.Fatalf("%s %v: running the command: got %v, want an exit status", name, args, err)
 	}
 	if ctx.Err() != nil {

@@ -289,8 +289,8 @@ func readAll(t *testing.T, c net.Conn, d time.Duration) (string, error) {
 }
 
 func isTimeout(err error) bool {
-	var netErr net.Error
-	return errors.As(err, &netErr) && netErr.Timeout()
+	netErr, ok := errors.AsType[net.Error](err)
+	return ok && netErr.Timeout()
 }
 
 func isRefused(err error) bool {

@@ -241,8 +241,8 @@ func (m image) reattach(ctx context.Context) error {
 	}
 
 	err := run(ctx, "", "e2fsck", "-p", m.file)
-	var exit *exec.ExitError
-	repaired := errors.As(err, &exit) && exit.ExitCode() == 1
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	repaired := ok && exit.ExitCode() == 1
 	if err != nil && !repaired {
 		return err
 	}

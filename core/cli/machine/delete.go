@@ -224,8 +224,8 @@ func (d *deletion) wasNotDeleted(m lookup.Machine) bool {
 
 // unlinkIfDeleted removes a machine's link if err reports that the machine has already been deleted.
 func unlinkIfDeleted(ctx context.Context, p *localstate.Plane, err error) error {
-	var gone *planeclient.MachineDeletedError
-	if !errors.As(err, &gone) {
+	gone, ok := errors.AsType[*planeclient.MachineDeletedError](err)
+	if !ok {
 		return nil
 	}
 	return p.MachineKeys().ForgetDeletedMachines(ctx, gone.Deleted.Machine)

@@ -49,8 +49,8 @@ func (c *Client) doSigningIfRequired(ctx context.Context, method, path string, i
 	}
 
 	err := c.do(ctx, method, path, in, out)
-	var f *fault.Error
-	needsSignature := errors.As(err, &f) && (f.Code == wire.CodeSignatureRequired || f.Code == wire.CodeTouchRequired)
+	f, ok := errors.AsType[*fault.Error](err)
+	needsSignature := ok && (f.Code == wire.CodeSignatureRequired || f.Code == wire.CodeTouchRequired)
 	if c.accessChangeSigner == nil || !needsSignature {
 		return err
 	}

@@ -58,8 +58,8 @@ func (c *Client) rebaseURL(link string) string {
 func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.EnrollPollAnswer, err error) {
 	as := c.WithToken(poll)
 	err = as.do(ctx, "POST", wire.PathEnrollPoll, struct{}{}, &a)
-	var f *fault.Error
-	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
+	f, ok := errors.AsType[*fault.Error](err)
+	if ok && f.Code == wire.CodeLoginRequired {
 		err = fault.New(fault.NeedPerson, wire.CodeUnauthorized, "the plane does not recognize the enrollment request")
 	}
 	return a, err

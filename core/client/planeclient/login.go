@@ -16,8 +16,8 @@ func (c *Client) Challenge(ctx context.Context) (wire.ChallengeAnswer, error) {
 // Login starts a login session with a signed challenge.
 func (c *Client) Login(ctx context.Context, r wire.LoginRequest) (a wire.LoginAnswer, err error) {
 	err = c.do(ctx, "POST", wire.PathLogin, r, &a)
-	var f *fault.Error
-	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
+	f, ok := errors.AsType[*fault.Error](err)
+	if ok && f.Code == wire.CodeLoginRequired {
 		f.Code = wire.CodeUnauthorized
 		f.Msg = "the plane " + c.url + " does not recognize this key"
 		f.Hint = "ask an owner for an invitation and log in with --invite-file"

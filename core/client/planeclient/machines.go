@@ -29,8 +29,8 @@ func (c *Client) requestMachine(ctx context.Context, method, id, action string, 
 }
 
 func (c *Client) checkMachineIDMatches(asked, got string, err error) error {
-	var gone *MachineDeletedError
-	if errors.As(err, &gone) { // verify the ID in a "deleted" error too, because that error makes fleet remove a link
+	gone, ok := errors.AsType[*MachineDeletedError](err)
+	if ok { // verify the ID in a "deleted" error too, because that error makes fleet remove a link
 		got = gone.Deleted.Machine
 	}
 	namesMachine := err == nil || gone != nil

@@ -18,7 +18,7 @@ import (
 func lockAs(t *testing.T, dir string) int {
 	t.Helper()
 	out, err := exec.Command("sh", "-c", Script, "sh", dir).CombinedOutput()
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return exit.ExitCode()
 	}
 	if err != nil || len(out) > 0 {

@@ -445,8 +445,8 @@ func TestSignalBeforeBeginEndsProcess(t *testing.T) {
 	}
 
 	out, err := signalled(t).CombinedOutput()
-	var ended *exec.ExitError
-	if !errors.As(err, &ended) || ended.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
+	ended, ok := errors.AsType[*exec.ExitError](err)
+	if !ok || ended.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
 		t.Errorf("process: got error %v, output %s; want it killed by SIGTERM", err, out)
 	}
 }

@@ -30,7 +30,7 @@ func TestFullDiskKeepsOldContentAndNoTemporaryFile(t *testing.T) {
 	write(t, dir+"/from", string(make([]byte, 16<<20)), 0o600)
 	o := attempt{from: dir + "/from", to: dir + "/disk/to", plain: true}.run(t)
 	for _, err := range []error{o.sent, o.received} {
-		if e := new(wire.Refusal); !errors.As(err, &e) || e.Code != "disk_full" {
+		if e, ok := errors.AsType[*wire.Refusal](err); !ok || e.Code != "disk_full" {
 			t.Errorf("copy to a full disk: got %v, want disk_full", err)
 		}
 	}

@@ -20,7 +20,7 @@ const InPlaceHint = "use --in-place to overwrite the existing file, which is not
 // MayWorkInPlace reports whether an attempt to replace a file has failed for a reason that may not apply to writing
 // into the file.
 func MayWorkInPlace(err error) bool {
-	if e := new(wire.Refusal); errors.As(err, &e) {
+	if e, ok := errors.AsType[*wire.Refusal](err); ok {
 		return e.Code == wire.CodeForbidden
 	}
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.EROFS) || errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV)

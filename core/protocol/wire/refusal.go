@@ -39,14 +39,14 @@ func IsDiskFull(err error) bool {
 // RefusalFromFileError converts a file system error to a Refusal. The message names the file by the path in the "at" argument.
 // If err already wraps a Refusal, that one is returned.
 func RefusalFromFileError(err error, at string) *Refusal {
-	if e := new(Refusal); errors.As(err, &e) {
+	if e, ok := errors.AsType[*Refusal](err); ok {
 		return e
 	}
 
 	why := err
-	if e := new(fs.PathError); errors.As(err, &e) {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		why = e.Err
-	} else if e := new(os.LinkError); errors.As(err, &e) {
+	} else if e, ok := errors.AsType[*os.LinkError](err); ok {
 		why = e.Err
 	}
 

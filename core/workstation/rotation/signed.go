@@ -177,8 +177,8 @@ func (s *signedRotator) loadNewRoot(ctx context.Context) (string, error) {
 
 	if strings.HasPrefix(to, "sha256:") {
 		root, err := planeclient.FetchPinnedRoot(ctx, s.Plane.URL(), to)
-		var f *fault.Error
-		if errors.As(err, &f) && f.Code == "plane_pin_mismatch" {
+		f, ok := errors.AsType[*fault.Error](err)
+		if ok && f.Code == "plane_pin_mismatch" {
 			return "", fault.New(fault.Refused, "plane_pin_mismatch", "the plane does not present a root with the pin %s", to).
 				WithHint("on the plane's host, run planed ca new-root, and then send SIGHUP to planed")
 		}

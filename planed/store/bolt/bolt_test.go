@@ -78,8 +78,8 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	}
 
 	_, err = Open(path, Options{})
-	var newer *store.NewerFormatError
-	if !errors.As(err, &newer) || newer.Found != formatPruned+1 || !strings.Contains(err.Error(), "newer planed") {
+	newer, ok := errors.AsType[*store.NewerFormatError](err)
+	if !ok || newer.Found != formatPruned+1 || !strings.Contains(err.Error(), "newer planed") {
 		t.Fatalf("newer format: got %v, want an error that names it and asks for a newer planed", err)
 	}
 }

@@ -37,7 +37,7 @@ func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[st
 // CountMissingSigners returns how many of the keys passed to install.Env.RemoveSigners the machine did not have. The other
 // keys were removed despite the error. For any other error, it returns 0.
 func CountMissingSigners(err error) int {
-	if missing := new(install.NotSignersError); errors.As(err, &missing) {
+	if missing, ok := errors.AsType[*install.NotSignersError](err); ok {
 		return len(missing.MissingFingerprints)
 	}
 	return 0

@@ -123,8 +123,8 @@ func lostVersionPlaceholder(r *history.Release, m *history.Machine) *history.Rev
 // good version. "target" can be nil.
 func hasLostRollback(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	name := m.InstalledVersion(r.Name).Version
-	isOtherVersion := target != nil && target.TakesBackNumber == 0 && target.Version != name
-	if !isOtherVersion || !runsLostVersion(r, m, target) {
+	isOtherPublishedVersion := target != nil && target.TakesBackNumber == 0 && target.Version != name
+	if !isOtherPublishedVersion || !runsLostVersion(r, m, target) {
 		return false
 	}
 	return history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool {
