@@ -166,8 +166,8 @@ func TestStolenLaptopTakesOneCommand(t *testing.T) { // R63
 	s.ivy.shows("42", "run", "kiosk", "--", "echo", "42")
 	keys, _ := filepath.Glob(s.dir + "/ivy/fleet-keys/*")
 	s.ivy.must("planed", "setup", "--restore", keys[0]+"/latest.backup", "--recovery-key", keys[0]+"/fleet-recovery.key", "--unpack", s.dir+"/opened")
-	if r := s.mo.run("fleet", "ls"); r.exit == 0 || !strings.Contains(r.err, "get a new invitation from them, and run: fleet login --invite-file") {
-		t.Errorf("got %s, want a colleague to be told about the new invitation", r)
+	if r := accomplice.run("fleet", "ls"); r.exit == 0 || !strings.Contains(r.err, "get a new invitation from them, and run: fleet login --invite-file") {
+		t.Errorf("got %s, want a workstation that missed the new keys to be told about invitations", r)
 	}
 	s.mo.must("fleet", "login", "--invite-file", keys[0]+"/invitations/mo.invite")
 	s.mo.shows("42", "run", "kiosk", "--", "echo", "42")
