@@ -25,13 +25,13 @@ func (l *Loop) postponeUntilCertRenewed() {
 // plane, even a refusal, proves that the plane's certificate is valid according to this machine's clock. A
 // failed connection says nothing about the clock.
 func (l *Loop) recordClockProblem(err error) {
-	var off *plane.ClockError
-	var answered *plane.Refusal
+	off, isClockError := errors.AsType[*plane.ClockError](err)
+	_, isRefusal := errors.AsType[*plane.Refusal](err)
 	problem := ""
 	switch {
-	case errors.As(err, &off):
+	case isClockError:
 		problem = off.Error()
-	case err != nil && !errors.As(err, &answered):
+	case err != nil && !isRefusal:
 		return
 	}
 

@@ -526,8 +526,11 @@ func (l *Loop) SendFinalCheckIn(reason string) error {
 		_, err = client.CheckIn(ctx, a.bearer, l.header(), l.encodeBody(a, wire.Lifecycle{State: wire.ReportedStopping, StopReason: &reason}))
 		// The plane may rate-limit a machine that has restarted many times (R9). If so, wait and resend this
 		// check-in, because no later check-in would report the stop.
-		var r *plane.Refusal
-		if end, _ := ctx.Deadline(); !errors.As(err, &r) || r.RetryAfter <= 0 || time.Until(end) <= r.RetryAfter {
+		r, ok := errors.AsType[*plane.Refusal](err)
+		if !ok || r.RetryAfter <= 0 {
+			return err
+		}
+		if end, _ := ctx.Deadline(); time.Until(end) <= r.RetryAfter {
 			return err
 		}
 		time.Sleep(r.RetryAfter)

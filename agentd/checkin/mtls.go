@@ -304,9 +304,9 @@ const maxUnansweredPerRenewal = 16
 // time until the next check-in.
 func (l *Loop) handleMTLSFailure(a checkInAuth, err error, now time.Time) time.Duration {
 	r := l.MutualTLS
-	var no *plane.Refusal
+	no, isRefusal := errors.AsType[*plane.Refusal](err)
 	switch {
-	case errors.As(err, &no) && (no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind):
+	case isRefusal && (no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind):
 		if no.Code == wire.CodeUnauthorized && l.recordUnauthorized() {
 			return l.handleCheckInFailure(a.bearer, err, now)
 		}
@@ -316,7 +316,7 @@ func (l *Loop) handleMTLSFailure(a checkInAuth, err error, now time.Time) time.D
 			return l.pacer.minInterval
 		}
 		return l.pacer.delayAfterRefusal()
-	case errors.As(err, &no):
+	case isRefusal:
 		return l.handleCheckInFailure(a.bearer, err, now)
 	case isHandshakeRefusal(err): // the certificate has expired, or the plane does not know it
 		r.Certs.MarkConnectionFailed(a.keyPair, true)
@@ -349,8 +349,8 @@ func (l *Loop) handleMTLSFailure(a checkInAuth, err error, now time.Time) time.D
 // export the type of the server's alert, but it returns the alert in a net.OpError whose Op is
 // "remote error".
 func isHandshakeRefusal(err error) bool {
-	op := new(net.OpError)
-	return errors.As(err, &op) && op.Op == "remote error"
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
 }
 
 // renewSoon makes the worker request another certificate.
