@@ -190,8 +190,7 @@ func (p proxyPlan) testAndStore(ctx context.Context, force bool) error {
 			return err
 		}
 		defer client.Close()
-		// A refusal or a clock error still proves that the connection reached the plane.
-		if err := client.CheckConnection(ctx); err != nil && !errors.As(err, new(*plane.Refusal)) && !errors.As(err, new(*plane.ClockError)) {
+		if err := client.CheckConnection(ctx); !reachedPlane(err) {
 			return fault.New(fault.Unreachable, "plane_unreachable", "%w; the proxy setting is unchanged", err)
 		}
 	}
@@ -207,6 +206,13 @@ func (p proxyPlan) testAndStore(ctx context.Context, force bool) error {
 
 	newMintClient(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // if the agent is down, it reads the file when it starts
 	return nil
+}
+
+// reachedPlane reports whether a request arrived at the plane. A refusal or a clock error proves that too.
+func reachedPlane(err error) bool {
+	_, isRefusal := errors.AsType[*plane.Refusal](err)
+	_, isClockError := errors.AsType[*plane.ClockError](err)
+	return err == nil || isRefusal || isClockError
 }
 
 // storeAsNext stores the new setting for package proxywatch. It cannot be tested, because it may not work yet.
