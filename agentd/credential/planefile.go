@@ -80,16 +80,20 @@ func (s *Store) readPlaneAndGate() (p *PlaneConfig, gate gateTokenState, problem
 		return nil, gateTokenState{}, "", false
 	}
 
-	var errno syscall.Errno
 	if err != nil {
-		return nil, gateTokenState{}, fmt.Sprintf("%s: %v", PlaneFile, err), errors.As(err, &errno)
+		return nil, gateTokenState{}, fmt.Sprintf("%s: %v", PlaneFile, err), isSystemError(err)
 	}
 
 	if gate, err = s.readGateTokens(); err != nil {
-		return p, gate, fmt.Sprintf("%s: %v", GateFile, err), errors.As(err, &errno)
+		return p, gate, fmt.Sprintf("%s: %v", GateFile, err), isSystemError(err)
 	}
 
 	return p, gate, "", false
+}
+
+func isSystemError(err error) bool {
+	_, ok := errors.AsType[syscall.Errno](err)
+	return ok
 }
 
 // clockSlack allows for the difference between the clocks of a signer and the machine.
