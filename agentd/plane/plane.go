@@ -511,18 +511,16 @@ func (c *Client) explainError(err error) error {
 		return newNetworkError(cause.Error(), cause)
 	}
 
-	var expired x509.CertificateInvalidError
-	var unknown x509.UnknownAuthorityError
-	var name x509.HostnameError
-	switch {
-	case errors.As(err, &expired) && expired.Reason == x509.Expired:
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		if off := c.diagnoseClockSkew(err, time.Now()); off != nil {
 			return off
 		}
 		return wrongCertificateError("was not issued by the plane's CA, and has expired or is not valid yet", err)
-	case errors.As(err, &unknown):
+	}
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return wrongCertificateError("was not issued by the plane's CA", err)
-	case errors.As(err, &name):
+	}
+	if _, ok := errors.AsType[x509.HostnameError](err); ok {
 		return wrongCertificateError("is for another host name", err)
 	}
 
