@@ -151,8 +151,9 @@ func listen(address string) (net.Listener, error) {
 
 func listenRefusal(address string, err error) error {
 	code := wire.CodeBadRequest
-	if cause := syscall.Errno(0); errors.As(err, &cause) {
-		if code, err = wire.CodeConflict, cause; errors.Is(cause, fs.ErrPermission) {
+	if cause, ok := errors.AsType[syscall.Errno](err); ok {
+		code, err = wire.CodeConflict, cause
+		if errors.Is(cause, fs.ErrPermission) {
 			code = wire.CodeForbidden
 		}
 	}
