@@ -45,10 +45,10 @@ func fallBackToAnonymous(c *factory.Call, was error) (*localstate.Plane, *planec
 }
 
 // SetReport stores the machine's description of itself, which is shown to the approver.
-func (aca *approvalCodeAdmitter) SetReport(r wire.EnrollReport) { aca.enrollReport = r }
+func (admitter *approvalCodeAdmitter) SetReport(r wire.EnrollReport) { admitter.enrollReport = r }
 
 // Admit prints an approval code and waits until a logged-in user approves it.
-func (aca *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
+func (admitter *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	installation, err := secret.ParseDigest(r.InstallationDigest)
 	if err != nil {
 		return wire.AdmitAnswer{}, err
@@ -60,10 +60,10 @@ func (aca *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest)
 	}
 
 	approve := "fleet approve "
-	aca.approvalAnswer, err = planeclient.EnrollAndAwaitApproval(ctx, aca.client,
-		planeclient.ApprovalRequest{InstallationDigest: installation, CredentialDigest: credential, Report: aca.enrollReport,
+	admitter.approvalAnswer, err = planeclient.EnrollAndAwaitApproval(ctx, admitter.client,
+		planeclient.ApprovalRequest{InstallationDigest: installation, CredentialDigest: credential, Report: admitter.enrollReport,
 			ShowCode: func(a wire.EnrollAnswer) {
-				aca.clearProgress()
+				admitter.clearProgress()
 				args := []string{a.Code}
 				if r.MachineName != "" {
 					args = append(args, "--name", r.MachineName)
@@ -73,36 +73,36 @@ func (aca *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest)
 					args = append(args, "--label", k+"="+r.Labels[k])
 				}
 
-				aca.call.Notef("You are not logged in. A logged-in user must approve the machine, and will become its owner.")
-				aca.call.Notef("open  %s", a.ApprovalURL)
-				aca.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
-				aca.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
+				admitter.call.Notef("You are not logged in. A logged-in user must approve the machine, and will become its owner.")
+				admitter.call.Notef("open  %s", a.ApprovalURL)
+				admitter.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
+				admitter.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
 			},
-			OnNotice: func(format string, args ...any) { aca.clearProgress(); aca.call.Notef(format, args...) }})
+			OnNotice: func(format string, args ...any) { admitter.clearProgress(); admitter.call.Notef(format, args...) }})
 	if errors.Is(err, planeclient.ErrGateTokenRequired) {
 		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
 			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there",
-				command.Quote(aca.client.URL()))
+				command.Quote(admitter.client.URL()))
 	}
 	if err != nil {
 		return wire.AdmitAnswer{}, err
 	}
 
-	return wire.AdmitAnswer{Machine: aca.approvalAnswer.MachineID, CredentialGeneration: aca.approvalAnswer.CredentialGeneration,
-		Status: wire.AdmitNew, MachineName: aca.approvalAnswer.MachineName, Owner: aca.approvalAnswer.Owner}, nil
+	return wire.AdmitAnswer{Machine: admitter.approvalAnswer.MachineID, CredentialGeneration: admitter.approvalAnswer.CredentialGeneration,
+		Status: wire.AdmitNew, MachineName: admitter.approvalAnswer.MachineName, Owner: admitter.approvalAnswer.Owner}, nil
 }
 
 // Machine builds a machine record from the approval response, because fetching the real record would need a
 // login session. The installer checks that the agent reports the same machine.
-func (aca *approvalCodeAdmitter) Machine(_ context.Context, id string) (wire.Machine, error) {
-	if id != aca.approvalAnswer.MachineID || id == "" {
-		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(aca.client.URL()))
+func (admitter *approvalCodeAdmitter) Machine(_ context.Context, id string) (wire.Machine, error) {
+	if id != admitter.approvalAnswer.MachineID || id == "" {
+		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(admitter.client.URL()))
 	}
-	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: aca.approvalAnswer.MachineName, Owner: aca.approvalAnswer.Owner,
+	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: admitter.approvalAnswer.MachineName, Owner: admitter.approvalAnswer.Owner,
 		Labels: map[string]string{}, Presence: wire.Present}, nil
 }
 
 // Delete always fails, because deleting a machine needs a login session.
-func (aca *approvalCodeAdmitter) Delete(context.Context, string) (wire.DeleteAnswer, error) {
-	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(aca.client.URL()))
+func (admitter *approvalCodeAdmitter) Delete(context.Context, string) (wire.DeleteAnswer, error) {
+	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(admitter.client.URL()))
 }
