@@ -42,10 +42,10 @@ func printCounts(ctx context.Context, c *command.Call, columns []column, source 
 	return countGrid(columns, counts.Counts).Write(termtable.ScreenOf(c))
 }
 
-func (mc *machineCounter) add(m *wire.Machine) error {
+func (counter *machineCounter) add(m *wire.Machine) error {
 	values := map[string]string{}
 	var key []byte
-	for _, c := range mc.columns {
+	for _, c := range counter.columns {
 		value := c.value(m)
 		key = strconv.AppendQuote(key, value)
 		if value != "" {
@@ -53,18 +53,18 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 		}
 	}
 
-	group := mc.groups[string(key)]
+	group := counter.groups[string(key)]
 	if group == nil {
 		group = &wire.MachineGroupCount{ValuesByColumn: values}
-		mc.groups[string(key)] = group
-		mc.memoryBytes += 400 + 2*len(key)
+		counter.groups[string(key)] = group
+		counter.memoryBytes += 400 + 2*len(key)
 	}
 
 	group.Machines++
 	if m.Presence == wire.Present {
 		group.Present++
 	}
-	if mc.memoryBytes > maxGroupBytes {
+	if counter.memoryBytes > maxGroupBytes {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "too many distinct values to count").
 			WithHint("select fewer machines, or list the values with -o")
 	}
@@ -73,13 +73,13 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 }
 
 // result returns the groups. The largest comes first, and groups of one size are sorted by their values.
-func (mc *machineCounter) result() wire.MachineGroupCounts {
+func (counter *machineCounter) result() wire.MachineGroupCounts {
 	doc := wire.MachineGroupCounts{Schema: wire.SchemaCounts, Counts: []wire.MachineGroupCount{}}
-	for _, c := range mc.columns {
+	for _, c := range counter.columns {
 		doc.ByColumns = append(doc.ByColumns, c.name)
 	}
-	for _, key := range slices.Sorted(maps.Keys(mc.groups)) {
-		doc.Counts = append(doc.Counts, *mc.groups[key])
+	for _, key := range slices.Sorted(maps.Keys(counter.groups)) {
+		doc.Counts = append(doc.Counts, *counter.groups[key])
 	}
 	slices.SortStableFunc(doc.Counts, func(a, b wire.MachineGroupCount) int { return cmp.Compare(b.Machines, a.Machines) })
 	return doc
