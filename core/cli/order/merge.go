@@ -73,25 +73,31 @@ func moveDirEntries(from, to string) (differing []string, err error) {
 // otherDatabaseState returns the files at "to" that belong to another state of the SQLite database at "from". Mixing two states
 // would destroy rows.
 func otherDatabaseState(from, to string) (others []string) {
-	if !filearchive.IsSQLite(os.Open, from, from+"-wal", from+"-journal") {
+	sources, targets := databaseWithLogs(from), databaseWithLogs(to)
+	if !filearchive.IsSQLite(os.Open, sources...) {
 		return nil
 	}
 
-	for _, suffix := range []string{"", "-wal", "-journal"} { // SQLite rebuilds -shm
-		have, err := os.Lstat(to + suffix)
+	for i, target := range targets {
+		have, err := os.Lstat(target)
 		if err != nil {
 			continue
 		}
-		if suffix != "" && have.Size() == 0 { // a reader can leave an empty companion behind
+		if target != to && have.Size() == 0 { // a reader can leave an empty companion behind
 			continue
 		}
 		if !have.Mode().IsRegular() {
-			others = append(others, to+suffix)
-		} else if same, _ := sameContent(from+suffix, to+suffix); !same {
-			others = append(others, to+suffix)
+			others = append(others, target)
+		} else if same, _ := sameContent(sources[i], target); !same {
+			others = append(others, target)
 		}
 	}
 	return others
+}
+
+// databaseWithLogs returns the files that hold a database's state. SQLite rebuilds any other companion.
+func databaseWithLogs(database string) []string {
+	return append([]string{database}, filearchive.LogsOf(database)...)
 }
 
 func sameContent(a, b string) (bool, error) {
