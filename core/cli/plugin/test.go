@@ -76,11 +76,12 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		o.SSHFlags.TransportOptions = nil
 	}
 
+	confirmsHostKey := o.HostKeyConfirmation.TrustSource != "" || len(o.HostKeyConfirmation.Fingerprints) > 0
 	var doc plugin.TestDoc
 	switch {
 	case o.Host != "":
 		doc, err = testOverSSH(ctx, e, path, o, options)
-	case o.Scope != "" || o.HostKeyConfirmation.TrustSource != "" || len(o.HostKeyConfirmation.Fingerprints) > 0 || len(o.SSHFlags.Args()) > 0:
+	case o.Scope != "" || confirmsHostKey || len(o.SSHFlags.Args()) > 0:
 		return fault.Usagef("--scope, --fingerprint, --trust and the ssh flags need --host")
 	default:
 		doc, err = testLocally(ctx, e, path, options)
