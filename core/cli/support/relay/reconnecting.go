@@ -181,11 +181,18 @@ func (t *relayTarget) classifyRenewalError(err error) error {
 	switch f := fault.Of(err); {
 	case isRelayExpired(err):
 		return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s", f.Msg)
-	case !isRelayEnded(err) && (f.ExitStatus == fault.Refused || f.ExitStatus == fault.NeedPerson ||
-		f.ExitStatus == fault.NotFound || f.ExitStatus == fault.Usage):
+	case !isRelayEnded(err) && failsAgainOnRetry(f):
 		return t.relayEndedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
 	return err
+}
+
+func failsAgainOnRetry(f *fault.Error) bool {
+	switch f.ExitStatus {
+	case fault.Refused, fault.NeedPerson, fault.NotFound, fault.Usage:
+		return true
+	}
+	return false
 }
 
 func isRelayExpired(err error) bool { return errors.As(err, new(relayExpiredError)) }
