@@ -149,11 +149,11 @@ func (d *fileDownload) attempt(ctx context.Context) (done bool, err error) {
 
 	resp, err := d.client.requestWithHeaders(ctx, http.MethodGet, fileURLPath(d.path, ""), header, nil, nil)
 	if err != nil {
-		var refused *Error
-		if errors.As(err, &refused) && refused.Detail.Code == wire.CodePrecondition && d.info != nil {
+		refused, wasRefused := errors.AsType[*Error](err)
+		if wasRefused && refused.Detail.Code == wire.CodePrecondition && d.info != nil {
 			err = fault.New(fault.Failure, wire.CodeChanged, "%s changed while it was read", d.path)
 		}
-		return errors.As(err, &refused) || fault.Of(err).Code == wire.CodeChanged, err
+		return wasRefused || fault.Of(err).Code == wire.CodeChanged, err
 	}
 	defer resp.Body.Close()
 
