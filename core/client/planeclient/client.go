@@ -350,8 +350,8 @@ func (c *Client) incompleteResponseError() error {
 }
 
 func isNetworkError(err error) bool {
-	var ne net.Error
-	return errors.As(err, &ne)
+	_, ok := errors.AsType[net.Error](err)
+	return ok
 }
 
 func isJSON(r *http.Response) bool {
@@ -384,29 +384,29 @@ func (c *Client) unreachableError(err error) error {
 
 	e := fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", c.url, err)
 	e.Hint = macprivacy.LocalNetworkHint(runtime.GOOS, err)
-	var unknown x509.UnknownAuthorityError
-	var host x509.HostnameError
-	var invalid x509.CertificateInvalidError
+	_, isUnknownIssuer := errors.AsType[x509.UnknownAuthorityError](err)
+	_, isWrongHost := errors.AsType[x509.HostnameError](err)
+	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	cert := planecert.RejectedCertificate(err)
 
 	isForeign := cert != nil && !planecert.HasPlaneIssuerName(cert)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		e.Hint = "on the plane's host, check that planed is running: sudo planed status"
-	case isForeign && errors.As(err, &unknown):
+	case isForeign && isUnknownIssuer:
 		e.Code = "plane_untrusted"
 		e.Hint = foreignIssuerHint(cert) + "; only if the plane's operator changed its root, log in again with --ca-pin"
-	case isForeign && errors.As(err, &host):
+	case isForeign && isWrongHost:
 		e.Code = "plane_untrusted"
 		e.Hint = foreignIssuerHint(cert) + "; otherwise use the URL that was given to planed init"
-	case errors.As(err, &unknown):
+	case isUnknownIssuer:
 		e.Code = "plane_untrusted"
 		e.Hint = "the certificate is not signed by this plane's root CA, so this may be a different server; if the root has changed, log in again with --ca-pin\n" +
 			NewInvitationHint
-	case errors.As(err, &host):
+	case isWrongHost:
 		e.Code = "plane_untrusted"
 		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+	case isInvalid && invalid.Reason == x509.Expired:
 		e.Code = "plane_untrusted"
 		e.Hint = "the local clock reads " + printable.LocalTime(time.Now()) +
 			"; if that is wrong, correct it; otherwise ask the plane's operator to check its clock and certificate"

@@ -14,8 +14,7 @@ import (
 // Enroll sends an enrollment request for a machine that is not admitted yet. It needs no token.
 func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.EnrollAnswer, err error) {
 	err = c.do(ctx, "POST", wire.PathEnroll, r, &a)
-	var f *fault.Error
-	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
+	if f, ok := errors.AsType[*fault.Error](err); ok && f.Code == wire.CodeLoginRequired {
 		// This request needs no login, so "unauthorized" can only mean a missing or wrong gate
 		// token.
 		err = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the enrollment request: the gate token is missing or wrong")

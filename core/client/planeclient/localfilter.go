@@ -64,5 +64,9 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 
 // mayBeRedactedFrom reports whether the plane may have made the stored value of a fact out of this one (R18).
 func mayBeRedactedFrom(stored, value string) bool {
-	return stored != value && (stored == redact.Addresses(value) || (stored == redact.Placeholder && redact.LooksLikeAddress(value)))
+	if stored == value {
+		return false
+	}
+	isWhollyRedacted := stored == redact.Placeholder && redact.LooksLikeAddress(value)
+	return isWhollyRedacted || stored == redact.Addresses(value)
 }
