@@ -11,7 +11,10 @@ import (
 // resolveAlias returns the command in the table that a word stands for (see App.Aliases), or nil. "line" is the whole command line,
 // and "after" holds its words after the alias.
 func (a *App) resolveAlias(inv *invocation, table []*Command, word string, line, after []string) *Command {
-	if a.Aliases[word] == nil || (len(inv.commandPath) == 0 && findCommand(a.externalCommands(), word) != nil) {
+	if a.Aliases[word] == nil {
+		return nil
+	}
+	if len(inv.commandPath) == 0 && findCommand(a.externalCommands(), word) != nil { // an external command takes precedence
 		return nil
 	}
 

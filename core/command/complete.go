@@ -98,9 +98,18 @@ func (a *App) complete(ctx context.Context, with Completer, std IO, words []stri
 // may start with a dash only if the person typed one, so that a name is never mistaken for a flag.
 // Backslashes and back quotes are refused, because a shell removes one level of their quoting inside `…`.
 func isOfferable(candidate, typed string) bool {
-	return candidate != "" && len(candidate) <= maxCandidateBytes && strings.HasPrefix(candidate, typed) &&
-		(candidate[0] != '-' || typed != "") && utf8.ValidString(candidate) &&
-		printable.Line(candidate) == candidate && !strings.ContainsAny(candidate, "\\`\t\n")
+	if candidate == "" || len(candidate) > maxCandidateBytes {
+		return false
+	}
+	if typed == "" && candidate[0] == '-' { // the user has not asked for a flag
+		return false
+	}
+	return strings.HasPrefix(candidate, typed) && isSafeForShell(candidate)
+}
+
+func isSafeForShell(candidate string) bool {
+	isPrintable := utf8.ValidString(candidate) && printable.Line(candidate) == candidate
+	return isPrintable && !strings.ContainsAny(candidate, "\\`\t\n")
 }
 
 func (a *App) candidates(ctx context.Context, with Completer, std IO, before []string, word string) completion {

@@ -113,7 +113,7 @@ func splitLine(line string) (words []string, quote byte) {
 				words, word, begun = append(words, string(word)), nil, false
 			}
 			continue
-		case b == '\\' && (quote == 0 || (quote == '"' && i+1 < len(line) && strings.IndexByte("$`\"\\", line[i+1]) >= 0)):
+		case b == '\\' && backslashEscapes(quote, line[i+1:]):
 			if i++; i < len(line) {
 				word = append(word, line[i])
 			}
@@ -129,6 +129,14 @@ func splitLine(line string) (words []string, quote byte) {
 	}
 
 	return append(words, string(word)), quote
+}
+
+// backslashEscapes reports whether a backslash before rest is an escape character. quote is the open quote, or 0.
+func backslashEscapes(quote byte, rest string) bool {
+	if quote == '"' {
+		return rest != "" && strings.IndexByte("$`\"\\", rest[0]) >= 0
+	}
+	return quote == 0
 }
 
 // quoteForBash quotes a candidate for bash, which inserts the text unchanged. "kept" is the start of the word,
