@@ -130,9 +130,9 @@ func Of(err error) *Error {
 		return nil
 	}
 
-	var e *Error
+	e, ok := errors.AsType[*Error](err)
 	switch {
-	case errors.As(err, &e) && !errors.Is(err, ErrReadInterrupted):
+	case ok && !errors.Is(err, ErrReadInterrupted):
 		c := *e
 		c.Msg = err.Error()
 		return &c
