@@ -186,7 +186,7 @@ func (t *hostTester) testPlatform(ctx context.Context, conn *ssh.Conn, scope str
 	}
 
 	f, err := conn.CollectFacts(ctx, asks...)
-	if err == nil && (scope == agentpath.ScopeSystem || (scope == "" && f.UID == 0)) {
+	if err == nil && installsSystemWide(scope, f) {
 		scope = agentpath.ScopeSystem
 		err = useSystemDirDiskFacts(ctx, conn, f)
 	}
@@ -218,6 +218,14 @@ func (t *hostTester) testPlatform(ctx context.Context, conn *ssh.Conn, scope str
 	}
 
 	return f, nil
+}
+
+// installsSystemWide reports whether an install would use the system scope, which is the default for root.
+func installsSystemWide(scope string, f *hostshell.Facts) bool {
+	if scope == "" {
+		return f.UID == 0
+	}
+	return scope == agentpath.ScopeSystem
 }
 
 func (t *hostTester) testSFTP(ctx context.Context, conn *ssh.Conn) {

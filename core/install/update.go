@@ -166,8 +166,13 @@ func refuseSkippedVersion(ctx context.Context, inst *steps.Installation, machine
 		return nil
 	}
 	skipped, err := inst.ReadStoredVersion(ctx, artifact.VersionDir(inst.Dirs.Data, inst.DiskState.SkippedVersion))
-	if err != nil || (inst.DiskState.SkippedVersion != stock.ID && skipped.AgentVersion != stock.Manifest.Version) {
+	if err != nil {
 		return err
+	}
+
+	isSkipped := inst.DiskState.SkippedVersion == stock.ID || skipped.AgentVersion == stock.Manifest.Version
+	if !isSkipped {
+		return nil
 	}
 	return fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", stock.Manifest.Version).
 		WithHint("to install it anyway, run: fleet update %s", machine)
