@@ -97,7 +97,8 @@ func (d Dir) Newest() (Copy, bool) {
 
 	latest, hasLatest := d.latest()
 	first, hasFirst := planehost.FindFirstBackup(string(d))
-	if !hasFirst || (hasLatest && !first.SavedAt.After(latest.TakenAt)) {
+	isFirstSuperseded := hasLatest && !first.SavedAt.After(latest.TakenAt)
+	if !hasFirst || isFirstSuperseded {
 		return latest, hasLatest
 	}
 	return Copy{Path: first.Path, Bytes: first.Bytes, TakenAt: first.SavedAt, PlaneURL: first.PlaneURL, CAPin: first.CAPin}, true
