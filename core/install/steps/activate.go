@@ -49,11 +49,12 @@ func (a *Activation) SelectVersion(ctx context.Context) error {
 		a.needsTrial = err == nil && !inst.DiskState.HasStopLatch
 	}
 
-	a.fallbackVersion = inst.DiskState.CurrentVersion
-	if a.needsTrial {
-		return nil
-	}
-	return inst.SetCurrentVersion(ctx, a.TargetVersion)
+	a.fallbackVersion = inst.fallbackFor(a.TargetVersion)
+	return a.change().selectTarget(ctx, a.needsTrial)
+}
+
+func (a *Activation) change() VersionChange {
+	return VersionChange{Runner: a.Runner, Inst: a.Inst, FallbackVersion: a.fallbackVersion, TargetVersion: a.TargetVersion}
 }
 
 func (a *Activation) keepCurrentVersion(deferral error) {
@@ -105,8 +106,7 @@ func (a *Activation) registerAndStart(ctx context.Context) (unchanged bool, err 
 		return false, err
 	}
 
-	// An earlier install may have been interrupted after it made the new version current, so that agentd still runs the old one.
-	stale := running && (needsRestart || !inst.MayBeRunningVersion(ctx, a.TargetVersion) || inst.needsCredentialReload(ctx))
+	stale := running && (needsRestart || a.isAgentOutdated(ctx))
 	filesChanged := a.Registration.FilesChanged || raised
 	switch {
 	case a.needsTrial:
@@ -124,6 +124,12 @@ func (a *Activation) registerAndStart(ctx context.Context) (unchanged bool, err 
 
 	wasUntouched := running && !replaced && !filesChanged && !stale
 	return wasUntouched, s.AwaitRunning(ctx)
+}
+
+// isAgentOutdated reports whether the running agentd is behind the files on disk. An earlier install may have been interrupted
+// after it made the new version current.
+func (a *Activation) isAgentOutdated(ctx context.Context) bool {
+	return !a.Inst.MayBeRunningVersion(ctx, a.TargetVersion) || a.Inst.needsCredentialReload(ctx)
 }
 
 // updateServiceIfChanged runs the service step if a registered service gets other files or another service manager.
@@ -184,8 +190,7 @@ func (a *Activation) startTrial(ctx context.Context, s *osservice.Service, renam
 	// version completes a check-in.
 	inst.SetSkippedVersion(ctx, a.TargetVersion)
 	err := inst.StartTrial(ctx, a.TargetVersion, inst.RequireIdle)
-	if HasCode(err, wire.CodeDeferred) {
-		inst.restoreSkippedVersion(ctx)
+	if a.change().withdrawIfDeferred(ctx, err) {
 		a.keepCurrentVersion(err)
 		return nil
 	}
@@ -215,10 +220,7 @@ func (a *Activation) AwaitCheckInAndCommit(ctx context.Context) (wire.Identity, 
 		return id, err
 	}
 
-	if a.needsTrial {
-		a.Inst.SetSkippedVersion(ctx, "")
-	}
-	a.Inst.PruneVersions(ctx)
+	a.change().finish(ctx, a.needsTrial) // only a trial has marked the target as skipped
 	return id, nil
 }
 
@@ -228,6 +230,5 @@ func (a *Activation) Undo(ctx context.Context, why error) error {
 	if fault.Of(why).ExitStatus == fault.Refused {
 		return why
 	}
-	change := VersionChange{Runner: a.Runner, Inst: a.Inst, FallbackVersion: a.fallbackVersion, TargetVersion: a.TargetVersion}
-	return change.Undo(ctx, why)
+	return a.change().Undo(ctx, why)
 }

@@ -149,8 +149,11 @@ func (inst *Installation) IdentityOrWhyUnconfirmed(ctx context.Context) (id wire
 	defer a.Close()
 
 	id, err = a.Identity(ctx)
-	if err != nil || (id.ConfirmedRow != nil && id.ConfirmedRow.Fresh) {
+	if err != nil {
 		return id, "", err
+	}
+	if id.ConfirmedRow != nil && id.ConfirmedRow.Fresh {
+		return id, "", nil
 	}
 
 	st, err := a.Status(ctx)

@@ -9,7 +9,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// VersionChange moves an installation from one version to another. Install, update and rollback share it.
+// VersionChange moves an installation from one version to another. An install (Activation) and an update switch in these phases:
+//
+//  1. selectTarget leaves "current" on the working version if the target gets a trial run, and otherwise moves it.
+//  2. agentd restarts as the target. Before a trial, the caller marks the target as skipped, so that automatic updates do not
+//     retry it if this process dies. If work has just started, withdrawIfDeferred ends the change.
+//  3. After the target's first check-in, Installation.CommitTrial makes it current.
+//  4. finish removes the mark and the old versions. After a failure, Undo returns to the fallback version instead.
+//
+// Each caller has its own phase 2. An install registers the service first, which can start or restart agentd, and accepts any
+// check-in. An update needs a new check-in, and changes the service files only after phase 3. A rollback shares phases 2 and 3
+// with an update.
 type VersionChange struct {
 	Runner          *StepRunner
 	Inst            *Installation
@@ -36,6 +46,32 @@ func (inst *Installation) checkMaySwitchVersion(ctx context.Context, agentDown b
 		return inst.refuseDisabledService(ctx)
 	}
 	return inst.refuseVolatileDisk(ctx)
+}
+
+// fallbackFor returns the version to return to if a change to target fails, or "".
+func (inst *Installation) fallbackFor(target string) string {
+	if inst.DiskState.CurrentVersion == target { // an interrupted update has already pointed "current" at it
+		return inst.DiskState.previousVersion
+	}
+	return inst.DiskState.CurrentVersion
+}
+
+// selectTarget makes the target current, unless it gets a trial run first. Only a running agentd can start a trial.
+func (c VersionChange) selectTarget(ctx context.Context, withTrial bool) error {
+	if withTrial {
+		return nil
+	}
+	return c.Inst.SetCurrentVersion(ctx, c.TargetVersion)
+}
+
+// withdrawIfDeferred reports whether the restart was refused because work has just started. The target has not run then, so
+// it is no longer skipped.
+func (c VersionChange) withdrawIfDeferred(ctx context.Context, restartErr error) bool {
+	if !HasCode(restartErr, wire.CodeDeferred) {
+		return false
+	}
+	c.Inst.restoreSkippedVersion(ctx)
+	return true
 }
 
 // restartAndAwaitCheckIn runs the steps "restart" and "first-check". If agentd answers, restartAgent() restarts it as the
@@ -87,6 +123,14 @@ func (c VersionChange) commitOrUndo(ctx context.Context, restartErr error) error
 	}
 
 	return nil
+}
+
+// finish cleans up after the target has become current.
+func (c VersionChange) finish(ctx context.Context, clearSkipped bool) {
+	if clearSkipped {
+		c.Inst.SetSkippedVersion(ctx, "")
+	}
+	c.Inst.PruneVersions(ctx)
 }
 
 // Undo returns to the former version after the new one has failed to complete a check-in, or to keep running. It

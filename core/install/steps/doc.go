@@ -60,7 +60,7 @@
 //     the installed version.
 //   - For agentd update, the files come from the user, and the steps are run by the installed version.
 //
-// Activation starts a service and awaits its first check-in, and update.go replaces a running version. Each route
-// brings its own credential and signers. The SSH steps stay on the workstation, because root's service files for
-// another account, and the removal of a broken agent, need them there.
+// Activation starts a service and awaits its first check-in, and update.go replaces a running version. Both switch
+// through VersionChange. Each route brings its own credential and signers. The SSH steps stay on the workstation, because
+// root's service files for another account, and the removal of a broken agent, need them there.
 package steps

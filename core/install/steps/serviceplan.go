@@ -116,7 +116,10 @@ func (c *serviceChange) renderNextConfig(ctx context.Context) (err error) {
 
 	// Sessions have their sockets in the runtime directory, so it stays, and /run/user needs lingering with any manager.
 	needsLinger := slices.Contains(c.inst.ServiceRecord.PersistenceNeeds, sdk.NeedLinger)
-	found.Linger = found.Linger || (needsLinger && (!c.switchesManager() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
+	keepsLinger := !c.switchesManager() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")
+	if needsLinger && keepsLinger {
+		found.Linger = true
+	}
 	s.Spec.Details = found.Details
 	rendered, err := s.Render(ctx)
 	c.nextConfig = serviceConfig{PluginVersionID: c.req.VersionID, Spec: s.Spec,
