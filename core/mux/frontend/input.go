@@ -24,7 +24,7 @@ func (r *muxRun) forwardInput() {
 		}
 
 		n, err := r.readStdinKeepLock(buf) // after an error, an empty frame ends the input
-		if err != nil && r.streamFlags&StdinTerminal != 0 && (err != io.EOF || terminalWidth(int(r.stdin.Fd())) == 0) {
+		if err != nil && r.isTerminalGone(err) {
 			r.inputMu.Unlock()
 			r.sendFrame(Signal, int64(syscall.SIGHUP), nil) // the window was closed, and nobody has ended the input
 			return
@@ -46,6 +46,14 @@ func (r *muxRun) forwardInput() {
 			return
 		}
 	}
+}
+
+// isTerminalGone reports whether a read failed because the terminal was closed. After Ctrl-D, the terminal still has a width.
+func (r *muxRun) isTerminalGone(readErr error) bool {
+	if r.streamFlags&StdinTerminal == 0 {
+		return false
+	}
+	return readErr != io.EOF || terminalWidth(int(r.stdin.Fd())) == 0
 }
 
 // readStdinKeepLock reads standard input, and returns with r.inputMu held. It waits without the lock, because rejoinArgs needs it.
