@@ -261,8 +261,8 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.RouteFunc) (net.Co
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
 	}
 
-	a := &requester{server: c.server, inProcessCall: c, routeFunc: route, hello: h}
-	far, m, leave, err := a.openTokenAndStream(ctx)
+	req := &requester{server: c.server, inProcessCall: c, routeFunc: route, hello: h}
+	far, m, leave, err := req.openTokenAndStream(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -56,32 +56,32 @@ const (
 var errNoLane = fault.New(fault.Refused, "mux", "no lane is available")
 
 // openLane serves mux.OpLane and mux.OpWatch. The caller must call release() when it no longer uses the result.
-func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, release func(), err error) {
-	w, err := a.server.acquireLaneConn(ctx, a)
+func (req *requester) openLane(ctx context.Context) (far *silenceWatchedStream, release func(), err error) {
+	w, err := req.server.acquireLaneConn(ctx, req)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	count, remove := w.traffic.addStream(a.hello.CommandID)
+	count, remove := w.traffic.addStream(req.hello.CommandID)
 	released := make(chan struct{})
 	release = func() {
 		close(released)
 		remove()
 		w.release()
-		a.server.openLanes.Add(-1)
+		req.server.openLanes.Add(-1)
 	}
 
-	g, err := a.connectToAgentd(ctx, w)
+	g, err := req.connectToAgentd(ctx, w)
 	if err != nil { // sudo can fail or ask too
-		a.server.noteFurtherLogin(w, nil, err)
+		req.server.noteFurtherLogin(w, nil, err)
 	} else {
-		a.server.noteFurtherLogin(w, g.conn, nil)
+		req.server.noteFurtherLogin(w, g.conn, nil)
 	}
 
 	// The stream's own connection has verified the machine (R5), and only that machine knows the lane's ticket.
 	var stream net.Conn
-	if err == nil && a.hello.Op == mux.OpWatch {
-		stream = a.server.watchConn(g.conn, released)
+	if err == nil && req.hello.Op == mux.OpWatch {
+		stream = req.server.watchConn(g.conn, released)
 	} else if err == nil {
 		stream, err = g.dialer.Dial(ctx)
 	}
@@ -90,7 +90,7 @@ func (a *requester) openLane(ctx context.Context) (far *silenceWatchedStream, re
 		return nil, nil, err
 	}
 
-	return &silenceWatchedStream{Conn: stream, agent: g, client: a, countBytes: count}, release, nil
+	return &silenceWatchedStream{Conn: stream, agent: g, client: req, countBytes: count}, release, nil
 }
 
 // watchConn returns a stream that carries nothing, and ends with the connection.
@@ -107,9 +107,9 @@ func (s *Server) watchConn(conn *ssh.Conn, released <-chan struct{}) net.Conn {
 }
 
 // acquireLaneConn returns the connection for a lane, and counts the lane, if the lane is allowed and would help.
-func (s *Server) acquireLaneConn(ctx context.Context, a *requester) (*sharedConn, error) {
+func (s *Server) acquireLaneConn(ctx context.Context, req *requester) (*sharedConn, error) {
 	s.mu.Lock()
-	primary := s.conns[primaryKey(a.hello)]
+	primary := s.conns[primaryKey(req.hello)]
 	s.mu.Unlock()
 	if primary == nil {
 		return nil, errNoLane
@@ -119,26 +119,27 @@ func (s *Server) acquireLaneConn(ctx context.Context, a *requester) (*sharedConn
 	conn, route := primary.liveConn(), primary.sshRoute
 	primary.mu.Unlock()
 
-	switch n := a.hello.LaneConn; {
+	usesJumpHost := route != nil && len(route.Jumps) > 0
+	switch n := req.hello.LaneConn; {
 	case conn == nil, n < 0, n > maxLaneConns:
 		return nil, errNoLane
-	case n == 0 && a.hello.Op == mux.OpWatch:
-	case n == 0 && (conn.UsesSudo() || (route != nil && len(route.Jumps) > 0)): // its channels share the window of an outer one
+	case n == 0 && req.hello.Op == mux.OpWatch:
+	case n == 0 && (conn.UsesSudo() || usesJumpHost): // its channels share the window of an outer one
 		return nil, errNoLane
 	case n > 0 && (conn.WasAttended() || conn.RoundTrip() < minRoundTripForConns || s.pausesFurtherLogins(primary.routeKey)):
 		return nil, errNoLane
-	case n > 0 && !s.isOpenOrDialing(connKey(a.hello)):
+	case n > 0 && !s.isOpenOrDialing(connKey(req.hello)):
 		if route != nil && s.LoginBudget.ReserveFurtherLogin(ctx, budgetHost(route)) != nil { // a relay has no route, and needs no login
 			return nil, errNoLane
 		}
-		a.mayLogInAgain = true
+		req.mayLogInAgain = true
 	}
 
 	if s.openLanes.Add(1) > maxMuxLanes {
 		s.openLanes.Add(-1)
 		return nil, errNoLane
 	}
-	w, err := s.acquireConn(a.hello)
+	w, err := s.acquireConn(req.hello)
 	if err != nil {
 		s.openLanes.Add(-1)
 		return nil, err

@@ -8,8 +8,8 @@ import (
 
 // awaitSignOfLife serves mux.OpPing. Any data counts, because the reply to a keepalive can wait behind a copy on a slow link.
 // The keepalive's own timeout ends the wait for a silent host.
-func (a *requester) awaitSignOfLife(ctx context.Context) error {
-	w, err := a.server.acquireConn(a.hello)
+func (req *requester) awaitSignOfLife(ctx context.Context) error {
+	w, err := req.server.acquireConn(req.hello)
 	if err != nil {
 		return err
 	}
@@ -20,18 +20,18 @@ func (a *requester) awaitSignOfLife(ctx context.Context) error {
 	conn := w.liveConn()
 	w.mu.Unlock()
 	if conn == nil {
-		_, err := a.server.ensureConnected(ctx, w, a)
+		_, err := req.server.ensureConnected(ctx, w, req)
 		return err
 	}
 
 	arrival := conn.NotifyOnNextData()
-	a.server.wg.Go(conn.Ping)
+	req.server.wg.Go(conn.Ping)
 
 	select {
 	case <-arrival:
 		return nil
 	case <-conn.Done():
-		return fault.New(fault.Unreachable, "unreachable", "lost the connection to %s", a.hello.Host)
+		return fault.New(fault.Unreachable, "unreachable", "lost the connection to %s", req.hello.Host)
 	case <-ctx.Done():
 		return ctx.Err()
 	}

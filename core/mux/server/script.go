@@ -133,19 +133,19 @@ func (l *ScriptLease) isHeld(w *sharedConn) bool {
 }
 
 // serveBegin serves mux.OpBegin.
-func (a *requester) serveBegin(ctx context.Context) {
-	leave, ok := a.server.ScriptLease.admit(a.hello.CommandID)
-	a.sendAnswer(mux.Answer{Superseded: !ok})
+func (req *requester) serveBegin(ctx context.Context) {
+	leave, ok := req.server.ScriptLease.admit(req.hello.CommandID)
+	req.sendAnswer(mux.Answer{Superseded: !ok})
 	if !ok {
 		return
 	}
 	defer leave()
 
-	io.CopyN(io.Discard, a.conn, 1)
-	if a.server.OnCommandEnd != nil {
-		a.server.OnCommandEnd()
+	io.CopyN(io.Discard, req.conn, 1)
+	if req.server.OnCommandEnd != nil {
+		req.server.OnCommandEnd()
 	}
-	a.server.awaitFurtherLogins(ctx, a.hello.CommandID)
+	req.server.awaitFurtherLogins(ctx, req.hello.CommandID)
 }
 
 // awaitFurtherLogins gives the further logins that a script's command has begun mux.LoginGrace to finish.
@@ -176,8 +176,8 @@ func (s *Server) awaitFurtherLogins(ctx context.Context, command string) {
 }
 
 // testIfSilent returns when a script's connection has sent something recently, or has ended.
-func (a *requester) testIfSilent(ctx context.Context, w *sharedConn) {
-	s := a.server
+func (req *requester) testIfSilent(ctx context.Context, w *sharedConn) {
+	s := req.server
 	if !s.isForScripts() || w.isForLanes() {
 		return
 	}
@@ -192,7 +192,7 @@ func (a *requester) testIfSilent(ctx context.Context, w *sharedConn) {
 
 	arrival := conn.NotifyOnNextData()
 	if isHeld || w.clientCount > 1 { // a slow or full link must not cost another command its connection
-		s.watchForSilence(w, conn, a, 0)
+		s.watchForSilence(w, conn, req, 0)
 	} else {
 		s.wg.Go(func() { conn.PingOrClose(unusedTestTimeout) })
 	}

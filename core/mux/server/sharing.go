@@ -30,32 +30,32 @@ type commandTraffic struct {
 }
 
 // addStream records a command's stream until remove() is called. The stream must pass the size of each read and write to count().
-func (tt *trafficTracker) addStream(command string) (count func(bytes int), remove func()) {
-	tt.mu.Lock()
-	defer tt.mu.Unlock()
+func (tracker *trafficTracker) addStream(command string) (count func(bytes int), remove func()) {
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
 
-	if tt.commands == nil {
-		tt.commands = map[string]*commandTraffic{}
+	if tracker.commands == nil {
+		tracker.commands = map[string]*commandTraffic{}
 	}
 
-	t := tt.commands[command]
+	t := tracker.commands[command]
 	if t == nil {
 		t = new(commandTraffic)
-		tt.commands[command] = t
+		tracker.commands[command] = t
 	}
 
 	t.streamCount++
 	count = func(bytes int) {
-		tt.mu.Lock()
-		defer tt.mu.Unlock()
+		tracker.mu.Lock()
+		defer tracker.mu.Unlock()
 		t.add(bytes, time.Now())
 	}
 
 	return count, func() {
-		tt.mu.Lock()
-		defer tt.mu.Unlock()
+		tracker.mu.Lock()
+		defer tracker.mu.Unlock()
 		if t.streamCount--; t.streamCount == 0 {
-			delete(tt.commands, command)
+			delete(tracker.commands, command)
 		}
 	}
 }
@@ -72,12 +72,12 @@ func (t *commandTraffic) add(bytes int, now time.Time) {
 
 // shouldYield reports whether a copy helps another command by yielding. An unpaced bulk transfer may fill the queue
 // anyway, and the copy would then starve.
-func (tt *trafficTracker) shouldYield(asker string) bool {
-	tt.mu.Lock()
-	defer tt.mu.Unlock()
+func (tracker *trafficTracker) shouldYield(asker string) bool {
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
 
 	var hasOther, hasBulk bool
-	for command, t := range tt.commands {
+	for command, t := range tracker.commands {
 		if command == asker {
 			t.pacesItself = true
 			continue

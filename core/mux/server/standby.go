@@ -29,7 +29,7 @@ const (
 
 // watchForSilence watches conn in the background, and dials a replacement if no data arrives soon. It sends a keepalive
 // after pingDelay. The caller holds w.mu.
-func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester, pingDelay time.Duration) {
+func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, req *requester, pingDelay time.Duration) {
 	arrival := conn.NotifyOnNextData()
 	if w.watchedNextData == arrival {
 		return // an earlier command is already watching this connection
@@ -52,19 +52,19 @@ func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester, pi
 		}
 		s.wg.Go(conn.Ping)
 		if silentFor(max(standbyAfter, 3*conn.LoginRTT())) {
-			s.dialStandby(w, conn, a, arrival)
+			s.dialStandby(w, conn, req, arrival)
 		}
 	})
 }
 
 // dialStandby dials a second connection while the silent one stays open. It cancels the dial if the
 // silent connection receives data, or if that connection ends and no client waits for a new one.
-func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arrival <-chan struct{}) {
+func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, req *requester, arrival <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	if w.liveConn() == silent && w.dialing == nil && !w.isForLanes() {
-		t := s.startDial(w, a)
+		t := s.startDial(w, req)
 		t.waiters++
 		w.mu.Unlock()
 		select {
