@@ -94,13 +94,20 @@ func parseOSRelease(text string) map[string]string {
 		if !ok || k == "" || strings.HasPrefix(k, "#") {
 			continue
 		}
-		if n := len(v); n >= 2 && (v[0] == '"' || v[0] == '\'') && v[n-1] == v[0] {
-			v = v[1 : n-1]
+		if isQuoted(v) {
+			v = v[1 : len(v)-1]
 		}
 		m[k] = strings.NewReplacer(`\"`, `"`, `\$`, `$`, "\\`", "`", `\\`, `\`).Replace(v)
 	}
 
 	return m
+}
+
+func isQuoted(s string) bool {
+	if len(s) < 2 || s[0] != s[len(s)-1] {
+		return false
+	}
+	return s[0] == '"' || s[0] == '\''
 }
 
 func (h *Host) rootedPath(p string) string { return path.Join(h.FakeRoot, p) }
