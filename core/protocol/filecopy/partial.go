@@ -108,12 +108,19 @@ func openAndLockPartial(dir *os.File, name string) (*os.File, int64) {
 	if err = lockPartial(dir, name, file); err == nil {
 		st, err = statFile(file)
 	}
-	if err != nil || fileTypeOf(st) != unix.S_IFREG || st.Nlink != 1 || int(st.Uid) != os.Geteuid() || permOf(st) != 0o600 {
+	if err != nil || !isPrivateFile(st) {
 		file.Close()
 		return nil, 0
 	}
 
 	return file, st.Size
+}
+
+// isPrivateFile reports whether st is a regular file that has no other name, and that only this account can access.
+func isPrivateFile(st *unix.Stat_t) bool {
+	isSoleName := fileTypeOf(st) == unix.S_IFREG && st.Nlink == 1
+	isOwnerOnly := int(st.Uid) == os.Geteuid() && permOf(st) == 0o600
+	return isSoleName && isOwnerOnly
 }
 
 // lockPartial returns filelock.ErrHeld if another copy holds the lock, or has renamed or removed the file since it was opened.
