@@ -222,7 +222,9 @@ func hasSafeInterpreter(script []byte) bool {
 		return true
 	}
 	program := words[0]
-	if path.Base(program) == "env" && path.IsAbs(program) && len(words) == 2 && !strings.Contains(words[1], "/") {
+	isEnv := path.Base(program) == "env" && path.IsAbs(program)
+	hasOnlyProgramName := len(words) == 2 && !strings.Contains(words[1], "/")
+	if isEnv && hasOnlyProgramName {
 		program = "/" + words[1]
 	}
 	return path.IsAbs(program) && slices.Contains(safeInterpreters, strings.TrimRight(path.Base(program), "0123456789."))
