@@ -37,8 +37,11 @@ type MachineStatus struct {
 func (r Release) MachineStatus(has wire.MachineRelease, orders []wire.OrderRecord) MachineStatus {
 	target := *cmp.Or(r.LastGood, &r.Latest)
 	forTarget, forLatest := OrderForVersion(orders, target), OrderForVersion(orders, r.Latest)
-	m := MachineStatus{State: Behind,
-		NeedsNewTrialOrder: r.LatestOnTrial && has.Number < r.Latest.Number && (HasOrderExpired(forLatest) || WasCancelledAsOutdated(forLatest))}
+	m := MachineStatus{State: Behind}
+	if awaitsTrial := r.LatestOnTrial && has.Number < r.Latest.Number; awaitsTrial {
+		m.NeedsNewTrialOrder = HasOrderExpired(forLatest) || WasCancelledAsOutdated(forLatest)
+	}
+
 	switch {
 	case has.Number == r.Latest.Number && r.LatestOnTrial:
 		m.State = Current
