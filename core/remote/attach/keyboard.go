@@ -73,7 +73,8 @@ func (t *terminalInput) Read(p []byte) (int, error) {
 	for err == nil && t.enterPrompt.answerIfOpen() { // the terminal delivers whole lines
 		n, err = t.terminal.Read(p)
 	}
-	if err != nil && (err != io.EOF || !command.IsTerminal(t.terminal)) {
+	isCtrlD := err == io.EOF && command.IsTerminal(t.terminal)
+	if err != nil && !isCtrlD {
 		t.disconnect(errTerminalGone)
 		err = agentclient.ErrDetached
 	}

@@ -21,8 +21,8 @@ type pipedInput struct {
 func (in *pipedInput) Read(p []byte) (int, error) {
 	n, err := in.r.Read(p)
 
-	var ofFile *fs.PathError // other errors come from the mux's client, which reports them itself
-	if errors.As(err, &ofFile) && !stdio.IsEndOfInput(err) {
+	// Other errors come from the mux's client, which reports them itself.
+	if ofFile, ok := errors.AsType[*fs.PathError](err); ok && !stdio.IsEndOfInput(err) {
 		in.readErr.Store(ofFile)
 	}
 
