@@ -159,7 +159,11 @@ func machineWithLocalLink(p *localstate.Plane, word string, m wire.Machine) (loo
 // made one.
 func findStoredOrFetchTeam(f *factory.Factory, word string) (*localstate.Plane, lookup.Machine, error) {
 	p, m, err := f.FindStoredMachine(word)
-	if p == nil || m.Link != nil || (m.ID != "" && err != nil) || !p.Team().Mode().InDepot() {
+	isKnownButUnusable := m.ID != "" && err != nil
+	if m.Link != nil || isKnownButUnusable {
+		return p, m, err
+	}
+	if p == nil || !p.Team().Mode().InDepot() { // there is no team to fetch
 		return p, m, err
 	}
 	f.FetchTeamOnce()
