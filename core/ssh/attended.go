@@ -42,7 +42,9 @@ func (q *sshAgentQueue) noteSignature(key ssh.PublicKey, began time.Time) {
 // mayHaveNeededUser judges a login that has just succeeded. fleet cannot see what other programs ask. A signature for a parallel
 // login counts too.
 func mayHaveNeededUser(chain *sshconfig.Chain, queues *SSHAgentQueues, began time.Time) bool {
-	if name := chain.TransportName(); queues == nil || (name != sshconfig.TransportDirect && name != sshconfig.TransportProxyJump) {
+	name := chain.TransportName()
+	runsNoOtherProgram := name == sshconfig.TransportDirect || name == sshconfig.TransportProxyJump
+	if queues == nil || !runsNoOtherProgram {
 		return true
 	}
 	return slices.ContainsFunc(chain.Hops(), func(hop *sshconfig.Config) bool {

@@ -66,8 +66,8 @@ var maxSocketPathByOS = map[string]int{"Linux": 107, "Darwin": 103}
 //     applies if the server reports a shortage or cannot start another program.
 //   - Otherwise, the server forbids such channels.
 func (c *Conn) DiagnoseChannelRefusal(ctx context.Context, path string, err error) (ChannelRefusal, error) {
-	refused := new(ssh.OpenChannelError)
-	if !errors.As(err, &refused) {
+	refused, ok := errors.AsType[*ssh.OpenChannelError](err)
+	if !ok {
 		return "", err
 	}
 
@@ -103,7 +103,7 @@ fi`})
 		c.keepIdleOrClose(sh)
 		return RefusedForbidden, nil
 	}
-	if errors.As(err, &refused) {
+	if _, ok := errors.AsType[*ssh.OpenChannelError](err); ok {
 		return RefusedForbidden, nil
 	}
 

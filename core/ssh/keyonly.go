@@ -14,10 +14,10 @@ func (hostKeySeenError) Error() string { return "the connection was opened only 
 
 // FetchHostKey connects like Connect, but hangs up as soon as the target has signed the key exchange with its host key. It
 // logs in to the jump hosts, but not to the target. The caller can pin the key with DecideHostKey and Peer.PinHostKey.
-func (k *Connector) FetchHostKey(ctx context.Context, host string, flags sshconfig.Flags, c HostKeyOptions) (*Peer, error) {
+func (connector *Connector) FetchHostKey(ctx context.Context, host string, flags sshconfig.Flags, c HostKeyOptions) (*Peer, error) {
 	c.stopAtHostKey = true
-	_, err := k.Connect(ctx, host, flags, &c)
-	if seen := (hostKeySeenError{}); errors.As(err, &seen) {
+	_, err := connector.Connect(ctx, host, flags, &c)
+	if seen, ok := errors.AsType[hostKeySeenError](err); ok {
 		return seen.peer, nil
 	}
 	return nil, err
