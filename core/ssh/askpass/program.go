@@ -190,7 +190,9 @@ func askTTYOrSocket(q Question) (Answer, error) {
 // another process group.
 func killAsker(pid int) {
 	group, err := syscall.Getpgid(pid)
-	if err == nil && pid > 1 && pid == os.Getppid() && group == syscall.Getpgrp() {
+	isParent := pid > 1 && pid == os.Getppid()
+	isInOwnGroup := err == nil && group == syscall.Getpgrp()
+	if isParent && isInOwnGroup {
 		syscall.Kill(pid, syscall.SIGKILL)
 	}
 }
