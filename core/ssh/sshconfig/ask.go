@@ -185,7 +185,7 @@ func (r Resolver) queryDefaults(ctx context.Context, program string, seen *cache
 
 	probe := []string{"-G", "-F", "/dev/null", "-J", placeholderJump, "-o", "ControlPath=%C", "-o", "IdentityAgent=%%", "--", placeholderHost}
 	text, _, err := r.runSSH(ctx, program, probe, placeholderHost)
-	if exit := new(exec.ExitError); errors.As(err, &exit) {
+	if _, ok := errors.AsType[*exec.ExitError](err); ok {
 		// Try again without the extra options, because OpenSSH before 7.3 has neither -J nor IdentityAgent.
 		text, _, err = r.runSSH(ctx, program, []string{"-G", "-F", "/dev/null", "--", placeholderHost}, placeholderHost)
 	}

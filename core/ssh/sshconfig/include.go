@@ -103,7 +103,7 @@ func splitArguments(line, keyword string) (words []string, ok bool) {
 		i := 0
 		for ; i < len(rest) && (quote != 0 || (rest[i] != ' ' && rest[i] != '\t')); i++ {
 			switch c := rest[i]; {
-			case c == '\\' && i+1 < len(rest) && (strings.IndexByte(`'"\`, rest[i+1]) >= 0 || (quote == 0 && rest[i+1] == ' ')):
+			case c == '\\' && i+1 < len(rest) && isEscapable(rest[i+1], quote):
 				i++
 				word.WriteByte(rest[i])
 			case quote == 0 && (c == '"' || c == '\''):
@@ -124,6 +124,14 @@ func splitArguments(line, keyword string) (words []string, ok bool) {
 	}
 
 	return words, true
+}
+
+// isEscapable reports whether a backslash before c is an escape character. quote is the open quote, or 0.
+func isEscapable(c, quote byte) bool {
+	if c == ' ' {
+		return quote == 0
+	}
+	return strings.IndexByte(`'"\`, c) >= 0
 }
 
 // countExecCriteria counts the exec criteria in a Match line. It returns an error for a criterion that is unknown or
