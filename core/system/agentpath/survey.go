@@ -129,10 +129,10 @@ func (s Survey) DataDirOf(h Host, linked ...string) string {
 		// The last two rules are unreliable if the home directory is shared: old agentd versions start on
 		// every host that mounts it, and one SSH destination can lead to several such hosts.
 		func(c FoundInstallation) bool {
-			return c.RunsHere && len(s) == 1 && !c.HasSharedHomeMarker && !c.OnNetworkFS
+			return c.RunsHere && s.hasOneUnsharedInstallation() && !c.OnNetworkFS
 		},
 		func(c FoundInstallation) bool {
-			return slices.Contains(linked, c.DataDir) && len(s) == 1 && !c.HasSharedHomeMarker && !c.RunsElsewhere
+			return slices.Contains(linked, c.DataDir) && s.hasOneUnsharedInstallation() && !c.RunsElsewhere
 		},
 	} {
 		if fit := slices.DeleteFunc(slices.Clone(s), func(c FoundInstallation) bool { return !fits(c) }); len(fit) == 1 {
@@ -145,11 +145,13 @@ func (s Survey) DataDirOf(h Host, linked ...string) string {
 
 // RunnableDataDir returns the data directory from which host h may run an agent, or "" if there is none.
 func (s Survey) RunnableDataDir(h Host) string {
-	if len(s) == 1 && !s[0].HasSharedHomeMarker && !s[0].OnNetworkFS && !s[0].RunsElsewhere {
+	if s.hasOneUnsharedInstallation() && !s[0].OnNetworkFS && !s[0].RunsElsewhere {
 		return s[0].DataDir
 	}
 	return s.DataDirOf(h)
 }
+
+func (s Survey) hasOneUnsharedInstallation() bool { return len(s) == 1 && !s[0].HasSharedHomeMarker }
 
 // OtherHostRunning returns the name of another host that is running the agent from `data`, or "". It is needed because DataDirOf
 // cannot distinguish hosts with the same OS machine ID. If h itself ran the agent last, OtherHostRunning returns "" even if the
