@@ -285,7 +285,8 @@ func parseFreeInodes(line string) int64 {
 	// macOS adds the used and free inodes after the capacity.
 	if m := regexp.MustCompile(`% +(\d+) +(\d+) +(?:\d+%|-) +/`).FindStringSubmatch(line); m != nil {
 		free, err := strconv.ParseInt(m[2], 10, 64)
-		if err != nil || (m[1] == "0" && free == 0) {
+		countsNoInodes := m[1] == "0" && free == 0
+		if err != nil || countsNoInodes {
 			return -1
 		}
 		return free

@@ -43,8 +43,10 @@ func (l Local) Run(ctx context.Context, s Script) (*Result, error) {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
 
-	var exit *exec.ExitError
-	if err := cmd.Run(); err != nil && (ctx.Err() != nil || (!errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay))) {
+	err := cmd.Run()
+	_, hasExited := errors.AsType[*exec.ExitError](err)
+	hasResult := hasExited || errors.Is(err, exec.ErrWaitDelay)
+	if err != nil && (ctx.Err() != nil || !hasResult) {
 		return nil, fmt.Errorf("cannot run a script: %w", cmp.Or(ctx.Err(), err))
 	}
 

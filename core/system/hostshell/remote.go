@@ -114,8 +114,7 @@ func (h *PluginHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error)
 		return sdk.Result{}, fmt.Errorf("%w: the command is empty, or its input is too long", sdk.ErrInvalid)
 	}
 
-	needsTrust := c.AsRoot || len(c.Stdin) > 0
-	if h.Phase == sdk.PhaseUnconfirmed && (needsTrust || h.AllowsCommand == nil || !h.AllowsCommand(c.Argv)) {
+	if h.Phase == sdk.PhaseUnconfirmed && !h.mayRunUnconfirmed(c) {
 		return sdk.Result{}, fmt.Errorf(
 			"%w: cannot run %q: until the host key is confirmed, a plugin may run only the commands that it has declared, without root and without input",
 			sdk.ErrDenied, c.Argv)
@@ -148,6 +147,14 @@ func (h *PluginHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error)
 	}
 
 	return sdk.Result{Exit: r.ExitCode, Stdout: r.Stdout, Stderr: stderr, Truncated: r.StdoutTruncated || len(r.StderrTail) > limit}, nil
+}
+
+// mayRunUnconfirmed reports whether a command may run before the host key is confirmed.
+func (h *PluginHost) mayRunUnconfirmed(c sdk.Command) bool {
+	if c.AsRoot || len(c.Stdin) > 0 {
+		return false
+	}
+	return h.AllowsCommand != nil && h.AllowsCommand(c.Argv)
 }
 
 // Statfs implements sdk.Host.
