@@ -52,7 +52,7 @@ func (m *Modes) applyCSI(parameters []byte, final byte) {
 		for mode := range strings.SplitSeq(string(parameters), ";") {
 			m.setPrivateMode(parseParameter(mode), final == 'h')
 		}
-	case marker == '>' && (final == 'm' || final == 'n') && (first == "4" || first == ""):
+	case marker == '>' && changesModifyOtherKeys(first, final):
 		m.modifyOtherKeys = parseParameter(second)
 	case marker == 0 && final == 'r':
 		m.hasScrollRegion = len(parameters) > 0
@@ -63,6 +63,13 @@ func (m *Modes) applyCSI(parameters []byte, final byte) {
 	case final == 'u':
 		m.mainKittyKeyFlags.apply(marker, parseParameter(first), parseParameter(second))
 	}
+}
+
+// changesModifyOtherKeys reports whether a sequence that begins with "CSI >" sets or resets xterm's modifyOtherKeys.
+func changesModifyOtherKeys(resource string, final byte) bool {
+	isKeyModifierOption := final == 'm' || final == 'n'
+	isAffected := resource == "4" || resource == "" // without a resource, it resets all of them
+	return isKeyModifierOption && isAffected
 }
 
 func (m *Modes) setPrivateMode(mode int, on bool) {
