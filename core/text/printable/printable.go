@@ -61,7 +61,7 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 		switch {
 		case r == utf8.RuneError && n == 1:
 			dst = fmt.Appendf(dst, `\x%02x`, s[i])
-		case !isControlOrInvisible(r), lines && (r == '\n' || r == '\t'), lines && r == '\r' && strings.HasPrefix(s[i+1:], "\n"):
+		case !isControlOrInvisible(r), lines && startsWithLayout(s[i:]):
 			dst = append(dst, s[i:i+n]...)
 		case r == '\n':
 			dst = append(dst, `\n`...)
@@ -82,6 +82,11 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 	}
 
 	return dst
+}
+
+// startsWithLayout reports whether s, which must not be empty, starts with a tab or a line ending.
+func startsWithLayout(s string) bool {
+	return s[0] == '\n' || s[0] == '\t' || strings.HasPrefix(s, "\r\n")
 }
 
 // NewWriter returns a writer for multi-line text from another computer or program, and for JSON. Line breaks and
