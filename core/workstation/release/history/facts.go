@@ -39,28 +39,28 @@ type versionFacts struct {
 	revision *Revision
 }
 
-func (vf versionFacts) collect() stateInputs {
+func (facts versionFacts) collect() stateInputs {
 	f := stateInputs{
-		needsNoProof:        !vf.revision.NeedsProvingBatch(),
-		canariesSucceeded:   vf.provedAtPlane() || vf.provedByJob(),
-		verdictSaysGood:     vf.revision.MemberVerdict.hasState(Good),
-		verdictEndState:     vf.verdictEndState(),
-		planeLacksSuccesses: vf.planeLacksBatch() || vf.Batch.Counts.Succeeded == 0,
-		seemsOnceGood:       vf.seemsOnceGood(),
+		needsNoProof:        !facts.revision.NeedsProvingBatch(),
+		canariesSucceeded:   facts.provedAtPlane() || facts.provedByJob(),
+		verdictSaysGood:     facts.revision.MemberVerdict.hasState(Good),
+		verdictEndState:     facts.verdictEndState(),
+		planeLacksSuccesses: facts.planeLacksBatch() || facts.Batch.Counts.Succeeded == 0,
+		seemsOnceGood:       facts.seemsOnceGood(),
 	}
 
-	if verdict := vf.revision.MemberVerdict; verdict != nil {
-		f.declaredGoodByMember = verdict.Doc.DecidedGoodByMember && verdict.coversRound(vf.retryRound())
-		f.verdictSignerStillFull = vf.release.TrustOf(verdict.Signer) == TrustFull
+	if verdict := facts.revision.MemberVerdict; verdict != nil {
+		f.declaredGoodByMember = verdict.Doc.DecidedGoodByMember && verdict.coversRound(facts.retryRound())
+		f.verdictSignerStillFull = facts.release.TrustOf(verdict.Signer) == TrustFull
 	}
 
 	proved := f.wasEverGood()
-	f.machinesSignedFailure = vf.machinesSignedFailure(proved)
-	f.unconfirmedFailOrCancel = vf.unconfirmedFailOrCancel(proved)
+	f.machinesSignedFailure = facts.machinesSignedFailure(proved)
+	f.unconfirmedFailOrCancel = facts.unconfirmedFailOrCancel(proved)
 	if proved {
-		f.endVerdictMissing = vf.endVerdictMissing()
+		f.endVerdictMissing = facts.endVerdictMissing()
 	} else {
-		f.legacyJobEndState = vf.legacyJobEndState()
+		f.legacyJobEndState = facts.legacyJobEndState()
 	}
 
 	return f
@@ -77,71 +77,71 @@ func (e Evidence) retryRound() int {
 }
 
 // provedAtPlane reports whether enough of the results that the plane holds are successes signed by machines.
-func (vf versionFacts) provedAtPlane() bool {
-	needed := vf.revision.SuccessesNeeded()
-	if vf.retryRound() > 0 && vf.ProvingOrderCount > 0 {
-		needed = min(needed, vf.ProvingOrderCount) // a retry can have fewer orders than the version has canaries
+func (facts versionFacts) provedAtPlane() bool {
+	needed := facts.revision.SuccessesNeeded()
+	if facts.retryRound() > 0 && facts.ProvingOrderCount > 0 {
+		needed = min(needed, facts.ProvingOrderCount) // a retry can have fewer orders than the version has canaries
 	}
-	return vf.SignedResults.Successes() >= needed
+	return facts.SignedResults.Successes() >= needed
 }
 
 // provedByJob reports whether the verdict of the publishing job contains enough signed successes to make the version
 // good. It returns false if a member has marked the same round of the batch, or a later round, as failed or cancelled.
-func (vf versionFacts) provedByJob() bool {
-	if vf.JobVerdictResults.Successes() < vf.revision.SuccessesNeeded() {
+func (facts versionFacts) provedByJob() bool {
+	if facts.JobVerdictResults.Successes() < facts.revision.SuccessesNeeded() {
 		return false
 	}
-	overruled := vf.memberSignedFailOrCancel() && vf.revision.MemberVerdict.coversRound(vf.revision.JobVerdict.Doc.BatchRound)
+	overruled := facts.memberSignedFailOrCancel() && facts.revision.MemberVerdict.coversRound(facts.revision.JobVerdict.Doc.BatchRound)
 	return !overruled
 }
 
 // memberSignedFailOrCancel reports whether a member's verdict says that the version failed or was cancelled, in any round. It
 // ignores a verdict whose key has since been limited, because that key can still write to the depot, and may have
 // backdated the verdict.
-func (vf versionFacts) memberSignedFailOrCancel() bool {
-	return vf.revision.MemberVerdict.isFailedOrCancelled() && !vf.release.Rights.WasDemoted(vf.revision.MemberVerdict.Signer)
+func (facts versionFacts) memberSignedFailOrCancel() bool {
+	return facts.revision.MemberVerdict.isFailedOrCancelled() && !facts.release.Rights.WasDemoted(facts.revision.MemberVerdict.Signer)
 }
 
-func (vf versionFacts) verdictEndState() string {
-	retried := !vf.revision.MemberVerdict.coversRound(vf.retryRound())
-	if vf.planeLacksBatch() {
-		retried = vf.provedByJob() // only the job's verdict can still show a retry
+func (facts versionFacts) verdictEndState() string {
+	retried := !facts.revision.MemberVerdict.coversRound(facts.retryRound())
+	if facts.planeLacksBatch() {
+		retried = facts.provedByJob() // only the job's verdict can still show a retry
 	}
-	if !vf.memberSignedFailOrCancel() || retried {
+	if !facts.memberSignedFailOrCancel() || retried {
 		return ""
 	}
-	return vf.revision.MemberVerdict.Doc.State
+	return facts.revision.MemberVerdict.Doc.State
 }
 
 // jobReportsFailOrCancel reports whether the job's verdict says that the latest round failed or was cancelled.
-func (vf versionFacts) jobReportsFailOrCancel() bool {
-	round := vf.retryRound()
-	if vf.revision.MemberVerdict.hasState(Good) {
-		round = max(round, vf.revision.MemberVerdict.Doc.BatchRound)
+func (facts versionFacts) jobReportsFailOrCancel() bool {
+	round := facts.retryRound()
+	if facts.revision.MemberVerdict.hasState(Good) {
+		round = max(round, facts.revision.MemberVerdict.Doc.BatchRound)
 	}
-	return vf.revision.JobVerdict.isFailedOrCancelled() && vf.revision.JobVerdict.coversRound(round)
+	return facts.revision.JobVerdict.isFailedOrCancelled() && facts.revision.JobVerdict.coversRound(round)
 }
 
 // planeReportsFailure reports whether failures have stopped the batch, or the batch has ended with nothing but failures.
-func (vf versionFacts) planeReportsFailure(proved bool) bool {
+func (facts versionFacts) planeReportsFailure(proved bool) bool {
 	switch {
-	case vf.planeLacksBatch():
+	case facts.planeLacksBatch():
 		return false
-	case vf.Batch.State == wire.BatchFailed:
+	case facts.Batch.State == wire.BatchFailed:
 		return true
 	case proved: // the plane may have forgotten the successes
 		return false
 	}
-	return vf.Batch.State == wire.BatchDone && vf.Batch.Counts.Succeeded == 0 && vf.PlaneReportsAnyFailure
+	return facts.Batch.State == wire.BatchDone && facts.Batch.Counts.Succeeded == 0 && facts.PlaneReportsAnyFailure
 }
 
 // machinesSignedFailure reports whether the job or the plane says that the version failed, and results that machines signed
 // confirm it.
-func (vf versionFacts) machinesSignedFailure(proved bool) bool {
-	if vf.jobReportsFailOrCancel() && vf.revision.isFailedBy(vf.JobVerdictResults, vf.revision.JobVerdict.Doc.BatchRound, proved) {
+func (facts versionFacts) machinesSignedFailure(proved bool) bool {
+	if facts.jobReportsFailOrCancel() && facts.revision.isFailedBy(facts.JobVerdictResults, facts.revision.JobVerdict.Doc.BatchRound, proved) {
 		return true
 	}
-	return vf.planeReportsFailure(proved) && vf.revision.isFailedBy(vf.SignedResults, vf.retryRound(), proved)
+	return facts.planeReportsFailure(proved) && facts.revision.isFailedBy(facts.SignedResults, facts.retryRound(), proved)
 }
 
 // isFailedBy reports whether the signed results of one round mean that the version failed. Until the canaries succeed,
@@ -154,38 +154,38 @@ func (r *Revision) isFailedBy(signed Results, round int, proved bool) bool {
 	return r.FailureLimit() > 0 && signed.Failures() >= r.FailureLimit()
 }
 
-func (vf versionFacts) unconfirmedFailOrCancel(proved bool) bool {
-	endedByNarrowedKey := vf.revision.MemberVerdict.isFailedOrCancelled() && !vf.memberSignedFailOrCancel()
+func (facts versionFacts) unconfirmedFailOrCancel(proved bool) bool {
+	endedByNarrowedKey := facts.revision.MemberVerdict.isFailedOrCancelled() && !facts.memberSignedFailOrCancel()
 	switch {
-	case endedByNarrowedKey && vf.revision.MemberVerdict.coversRound(vf.retryRound()):
+	case endedByNarrowedKey && facts.revision.MemberVerdict.coversRound(facts.retryRound()):
 		return true
-	case vf.planeLacksBatch():
-		return vf.jobReportsFailOrCancel()
+	case facts.planeLacksBatch():
+		return facts.jobReportsFailOrCancel()
 	}
-	return vf.Batch.State == wire.BatchCancelled || vf.planeReportsFailure(proved)
+	return facts.Batch.State == wire.BatchCancelled || facts.planeReportsFailure(proved)
 }
 
 // legacyJobEndState returns Failed or Cancelled if the publishing job's verdict says so and the plane no longer has the batch,
 // and otherwise "". It applies only to versions without rings, because older versions of fleet stored no results in a
 // job's verdict, so there is nothing to verify.
-func (vf versionFacts) legacyJobEndState() string {
-	if !vf.revision.UsesRings && vf.planeLacksBatch() && vf.jobReportsFailOrCancel() {
-		return vf.revision.JobVerdict.Doc.State
+func (facts versionFacts) legacyJobEndState() string {
+	if !facts.revision.UsesRings && facts.planeLacksBatch() && facts.jobReportsFailOrCancel() {
+		return facts.revision.JobVerdict.Doc.State
 	}
 	return ""
 }
 
-func (vf versionFacts) endVerdictMissing() bool {
-	if !vf.planeLacksBatch() || vf.jobReportsFailOrCancel() {
+func (facts versionFacts) endVerdictMissing() bool {
+	if !facts.planeLacksBatch() || facts.jobReportsFailOrCancel() {
 		return false // the batch or the job's verdict shows what has happened
 	}
 
-	lastVerdict := LaterTime(vf.revision.MemberVerdict.signedAt(), vf.revision.JobVerdict.signedAt()).UnixMilli()
-	for _, other := range vf.release.Revisions {
+	lastVerdict := LaterTime(facts.revision.MemberVerdict.signedAt(), facts.revision.JobVerdict.signedAt()).UnixMilli()
+	for _, other := range facts.release.Revisions {
 		if other.Number <= lastVerdict {
 			break
 		}
-		if len(other.EndedRevisions) > 0 && slices.Contains(other.EndedRevisions, vf.revision.Number) && vf.trustsEndedListOf(other.Signer) {
+		if len(other.EndedRevisions) > 0 && slices.Contains(other.EndedRevisions, facts.revision.Number) && facts.trustsEndedListOf(other.Signer) {
 			return true
 		}
 	}
@@ -196,33 +196,33 @@ func (vf versionFacts) endVerdictMissing() bool {
 // trustsEndedListOf reports whether to believe a revision that this key signed, when its EndedRevisions field says that
 // vf.v failed or was cancelled. A member may say that about any version, but a job only about its own. Otherwise a job
 // could block other users' versions.
-func (vf versionFacts) trustsEndedListOf(signer string) bool {
-	isMember := vf.release.Rights.HadFullAccess(signer) && !vf.release.Rights.WasDemoted(signer)
-	return isMember || signer == vf.revision.Signer
+func (facts versionFacts) trustsEndedListOf(signer string) bool {
+	isMember := facts.release.Rights.HadFullAccess(signer) && !facts.release.Rights.WasDemoted(signer)
+	return isMember || signer == facts.revision.Signer
 }
 
-func (vf versionFacts) seemsOnceGood() bool {
-	v := vf.revision
+func (facts versionFacts) seemsOnceGood() bool {
+	v := facts.revision
 	namesAsGood := func(other *Revision) bool { return other.LastGoodNumber == v.Number }
 	switch {
-	case vf.memberSignedFailOrCancel(): // the version is being retried, and needs new proof anyway
+	case facts.memberSignedFailOrCancel(): // the version is being retried, and needs new proof anyway
 		return false
-	case v.MemberVerdict.hasState(Good), v.JobVerdict.hasState(Good), slices.ContainsFunc(vf.release.Revisions, namesAsGood):
+	case v.MemberVerdict.hasState(Good), v.JobVerdict.hasState(Good), slices.ContainsFunc(facts.release.Revisions, namesAsGood):
 		return true
-	case vf.planeLacksBatch():
-		return vf.installedCount() > 0
+	case facts.planeLacksBatch():
+		return facts.installedCount() > 0
 	case v.PromotesNumber != 0: // the pilots already had the version, so installations say nothing about its promotion
 		return false
 	}
 
 	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before
 	// they retry, but a user with only a token cannot, so installed machines may be the only sign that it was good.
-	unrecordedRetry := vf.retryRound() > 0 && v.JobVerdict == nil
-	return unrecordedRetry && !vf.PlaneReportsAnySuccess && vf.installedCount() >= v.SuccessesNeeded()
+	unrecordedRetry := facts.retryRound() > 0 && v.JobVerdict == nil
+	return unrecordedRetry && !facts.PlaneReportsAnySuccess && facts.installedCount() >= v.SuccessesNeeded()
 }
 
 // installedCount counts the machines that have the version.
-func (vf versionFacts) installedCount() int {
-	mark := vf.revision.Mark()
-	return len(Filter(vf.release.TeamMachines, func(m *Machine) bool { return m.InstalledVersion(mark.Name).Number == mark.Number }))
+func (facts versionFacts) installedCount() int {
+	mark := facts.revision.Mark()
+	return len(Filter(facts.release.TeamMachines, func(m *Machine) bool { return m.InstalledVersion(mark.Name).Number == mark.Number }))
 }

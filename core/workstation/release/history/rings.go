@@ -89,8 +89,8 @@ func (r *Revision) IsGoodOrUndecided() bool { return r.State == Good || r.State 
 
 // Assign chooses a machine's version. It skips unproven, failed and cancelled versions, and stops at the first good or
 // undecided version that selects the machine.
-func (av AssignableVersions) Assign(m *Machine) (a Assignment) {
-	for _, v := range av {
+func (versions AssignableVersions) Assign(m *Machine) (a Assignment) {
+	for _, v := range versions {
 		if !v.Selects(m) {
 			continue
 		}
