@@ -84,22 +84,22 @@ func RepairRestoredPlane(ctx context.Context, deps Deps, client *planeclient.Cli
 	return u.leftForReview, nil
 }
 
-func (pr *planeRepair) readAccessRecords(ctx context.Context) (AccessRecords, error) {
-	persons, err := pr.client.Persons(ctx)
+func (repair *planeRepair) readAccessRecords(ctx context.Context) (AccessRecords, error) {
+	persons, err := repair.client.Persons(ctx)
 	if err != nil {
 		return AccessRecords{}, err
 	}
-	tokens, err := pr.client.Tokens(ctx)
+	tokens, err := repair.client.Tokens(ctx)
 	return AccessRecords{Persons: persons, Tokens: tokens.Tokens}, err
 }
 
-func (pr *planeRepair) replayRemovals(ctx context.Context) error {
-	r, err := pr.readAccessRecords(ctx)
+func (repair *planeRepair) replayRemovals(ctx context.Context) error {
+	r, err := repair.readAccessRecords(ctx)
 	if err != nil {
 		return err
 	}
 	for _, person := range r.Persons.Persons {
-		if err := pr.revoke(ctx, person.Name, planRevocations(pr.Plane.Team(), person, r.Tokens)); err != nil {
+		if err := repair.revoke(ctx, person.Name, planRevocations(repair.Plane.Team(), person, r.Tokens)); err != nil {
 			return fmt.Errorf("cannot repeat a removal for %s: %w", person.Name, err)
 		}
 	}
@@ -110,48 +110,50 @@ func (pr *planeRepair) replayRemovals(ctx context.Context) error {
 //
 // The keys go last, so that an interrupted run can be repeated. planRevocations revokes all of a user's tokens when it finds
 // that the user has a removed key. If the keys went first, a second run would find none, and leave the tokens working.
-func (pr *planeRepair) revoke(ctx context.Context, person string, e revocations) error {
+func (repair *planeRepair) revoke(ctx context.Context, person string, e revocations) error {
 	if e.lockUser {
-		if _, err := pr.client.LockPerson(ctx, person); err != nil {
+		if _, err := repair.client.LockPerson(ctx, person); err != nil {
 			return err
 		}
-		pr.Notef("locked %s, who has left the team", person)
+		repair.Notef("locked %s, who has left the team", person)
 	}
 
 	for _, token := range e.tokens {
-		if _, err := pr.client.DeleteToken(ctx, token); err != nil {
+		if _, err := repair.client.DeleteToken(ctx, token); err != nil {
 			return err
 		}
-		pr.Notef("revoked the token %s of %s", token, person)
+		repair.Notef("revoked the token %s of %s", token, person)
 	}
 
 	for _, key := range e.keys {
-		if _, err := pr.client.RemovePersonKey(ctx, person, key); err != nil {
+		if _, err := repair.client.RemovePersonKey(ctx, person, key); err != nil {
 			return err
 		}
-		pr.Notef("removed the key %s of %s", key, person)
+		repair.Notef("removed the key %s of %s", key, person)
 	}
 
 	return nil
 }
 
-func (pr *planeRepair) repairLogins(ctx context.Context) error {
-	inForce, err := pr.Plane.MemberLists().InForce()
+func (repair *planeRepair) repairLogins(ctx context.Context) error {
+	inForce, err := repair.Plane.MemberLists().InForce()
 	if inForce == nil {
 		return err
 	}
 
 	lists := inForce.Lists()
-	saved := slices.IndexFunc(lists, func(l *teamlist.SignedList) bool { return slices.Contains(pr.ListsAndKeysInBackup, string(l.Digest)) })
+	saved := slices.IndexFunc(lists, func(l *teamlist.SignedList) bool {
+		return slices.Contains(repair.ListsAndKeysInBackup, string(l.Digest))
+	})
 	since := lists[max(saved, 0):]
-	for _, member := range pr.Plane.Team().People {
-		err := pr.repairLogin(ctx, member, changesSinceBackup{
+	for _, member := range repair.Plane.Team().People {
+		err := repair.repairLogin(ctx, member, changesSinceBackup{
 			changed:  saved < 0 || memberDiffersAcross(member.Name, since),
-			demoted:  member.Name != pr.RepairingMember && wasDemoted(member, since),
+			demoted:  member.Name != repair.RepairingMember && wasDemoted(member, since),
 			promoted: saved >= 0 && wasPromoted(member, since),
 		})
 		if fault.CodeOf(err) == wire.CodeConflict { // a user must resolve the conflict, so warn and continue
-			pr.Notef("fleet: warning: %s still has the login restored from the backup: %s\nhint: %s", member.Name, fault.Of(err).Msg, fault.Of(err).Hint)
+			repair.Notef("fleet: warning: %s still has the login restored from the backup: %s\nhint: %s", member.Name, fault.Of(err).Msg, fault.Of(err).Hint)
 		} else if err != nil {
 			return fmt.Errorf("cannot restore the login for %s: %w", member.Name, err)
 		}
@@ -161,27 +163,27 @@ func (pr *planeRepair) repairLogins(ctx context.Context) error {
 }
 
 // repairLogin repairs one member's login.
-func (pr *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h changesSinceBackup) error {
-	persons, err := pr.client.Persons(ctx)
+func (repair *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h changesSinceBackup) error {
+	persons, err := repair.client.Persons(ctx)
 	if err != nil {
 		return err
 	}
 
 	person := planeUserOf(member, persons.Persons)
 	hasNamesake := slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == member.Name })
-	wasLetIn := hasNamesake || len(member.ReaderAgeKeys) > 0 || slices.ContainsFunc(fingerprintsOf(member), pr.accepted.WasInvited)
-	facts := loginFacts{changesSinceBackup: h, planeUser: person, wasGivenLogin: wasLetIn, planeInUse: pr.PlaneInUse}
+	wasLetIn := hasNamesake || len(member.ReaderAgeKeys) > 0 || slices.ContainsFunc(fingerprintsOf(member), repair.accepted.WasInvited)
+	facts := loginFacts{changesSinceBackup: h, planeUser: person, wasGivenLogin: wasLetIn, planeInUse: repair.PlaneInUse}
 	switch facts.chooseRepair() {
 	case reportNoLogin:
-		pr.leftForReview.MembersWithoutLogin = append(pr.leftForReview.MembersWithoutLogin, member.Name)
+		repair.leftForReview.MembersWithoutLogin = append(repair.leftForReview.MembersWithoutLogin, member.Name)
 		return nil
 	case leaveLoginUnchanged:
 		return nil
 	case addOwnKeys:
-		return pr.registerAddedKeys(ctx, member, person.Name)
+		return repair.registerAddedKeys(ctx, member, person.Name)
 	}
 
-	grant, err := PlanLoginGrant(pr.Plane.Team(), pr.teamMachines, member.Name, persons.Persons, h.demoted)
+	grant, err := PlanLoginGrant(repair.Plane.Team(), repair.teamMachines, member.Name, persons.Persons, h.demoted)
 	if err != nil {
 		return err
 	}
@@ -189,54 +191,54 @@ func (pr *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h
 		return nil
 	}
 	if person != nil {
-		grant.Request = preserveOwnerRestrictions(grant.Request, *person, h.promoted, pr.mayRestoreKey)
+		grant.Request = preserveOwnerRestrictions(grant.Request, *person, h.promoted, repair.mayRestoreKey)
 	}
 
 	if len(grant.Request.Keys) == 0 {
 		return nil
 	}
-	if err := grant.apply(ctx, pr, pr.client); err != nil {
+	if err := grant.apply(ctx, repair, repair.client); err != nil {
 		return err
 	}
 
-	pr.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.CountWithNoun(len(grant.Request.Keys), "key", "keys"))
-	return pr.registerAddedKeys(ctx, member, grant.PlaneUser)
+	repair.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.CountWithNoun(len(grant.Request.Keys), "key", "keys"))
+	return repair.registerAddedKeys(ctx, member, grant.PlaneUser)
 }
 
 // mayRestoreKey reports whether RepairRestoredPlane may add a member's key to the plane, because the key joined the team after the
 // backup. If an older key is missing from the plane, someone removed it deliberately. The same may be true of any key
 // once the plane is back in use, so it then returns false.
-func (pr *planeRepair) mayRestoreKey(fingerprint string) bool {
-	return !pr.PlaneInUse && !slices.Contains(pr.ListsAndKeysInBackup, fingerprint)
+func (repair *planeRepair) mayRestoreKey(fingerprint string) bool {
+	return !repair.PlaneInUse && !slices.Contains(repair.ListsAndKeysInBackup, fingerprint)
 }
 
 // registerAddedKeys registers at the plane the keys that the member added with fleet team add-key after the backup.
-func (pr *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Person, name string) error {
-	person, err := pr.client.Person(ctx, name)
+func (repair *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Person, name string) error {
+	person, err := repair.client.Person(ctx, name)
 	if err != nil {
 		return err
 	}
 
 	for _, key := range member.Keys {
 		isAddedFullKey := key.AddedWithFingerprint != "" && !key.Limited
-		if !isAddedFullKey || hasLoginKey(person, key.Fingerprint) || !pr.mayRestoreKey(key.Fingerprint) {
+		if !isAddedFullKey || hasLoginKey(person, key.Fingerprint) || !repair.mayRestoreKey(key.Fingerprint) {
 			continue
 		}
 		signer, err := teamlist.ParseSignerLine(key.SignerLine)
 		if err != nil {
 			return err
 		}
-		if _, err := pr.client.AddPersonKey(ctx, name, signer.PublicKey); err != nil {
+		if _, err := repair.client.AddPersonKey(ctx, name, signer.PublicKey); err != nil {
 			return err
 		}
-		pr.Notef("added the key %s of %s again", key.Fingerprint, name)
+		repair.Notef("added the key %s of %s again", key.Fingerprint, name)
 	}
 
 	return nil
 }
 
-func (pr *planeRepair) repairMachines(ctx context.Context) error {
-	list, err := pr.client.Machines(ctx, wire.MachineFilter{})
+func (repair *planeRepair) repairMachines(ctx context.Context) error {
+	list, err := repair.client.Machines(ctx, wire.MachineFilter{})
 	if err != nil {
 		return err
 	}
@@ -246,20 +248,20 @@ func (pr *planeRepair) repairMachines(ctx context.Context) error {
 		rows[row.ID] = row
 	}
 
-	for _, entry := range pr.teamMachines {
+	for _, entry := range repair.teamMachines {
 		row, known := rows[entry.ID]
 		joinedAfterBackup := row.Admission != nil && entry.AudienceKey != ""
 		isForgotten := !known || joinedAfterBackup
 		if !entry.Deleted && isForgotten {
-			pr.leftForReview.ForgottenMachines = append(pr.leftForReview.ForgottenMachines, entry)
+			repair.leftForReview.ForgottenMachines = append(repair.leftForReview.ForgottenMachines, entry)
 		}
 
-		mayChange := !pr.PlaneInUse || entry.Deleted // once the plane is back in use, do not overwrite newer names and labels
+		mayChange := !repair.PlaneInUse || entry.Deleted // once the plane is back in use, do not overwrite newer names and labels
 		if !known || !mayChange {
 			continue
 		}
 
-		if err := pr.repairMachine(ctx, entry, row); err != nil {
+		if err := repair.repairMachine(ctx, entry, row); err != nil {
 			return fmt.Errorf("cannot bring %s up to date: %w", entry.DisplayName(), err)
 		}
 	}
@@ -267,77 +269,77 @@ func (pr *planeRepair) repairMachines(ctx context.Context) error {
 	return nil
 }
 
-func (pr *planeRepair) repairMachine(ctx context.Context, entry teamdir.Machine, row wire.Machine) error {
+func (repair *planeRepair) repairMachine(ctx context.Context, entry teamdir.Machine, row wire.Machine) error {
 	was := phrase.MachineNameOrID(row.Name, row.ID)
 	if entry.Deleted {
-		if _, err := pr.client.Delete(ctx, entry.ID); err != nil {
+		if _, err := repair.client.Delete(ctx, entry.ID); err != nil {
 			return err
 		}
-		pr.Notef("deleted %s again", was)
+		repair.Notef("deleted %s again", was)
 		return nil
 	}
 
 	if entry.Name != "" && entry.Name != row.Name {
-		if _, err := pr.client.Rename(ctx, entry.ID, entry.Name); err != nil {
+		if _, err := repair.client.Rename(ctx, entry.ID, entry.Name); err != nil {
 			return err
 		}
-		pr.Notef("renamed %s to %s", was, entry.Name)
+		repair.Notef("renamed %s to %s", was, entry.Name)
 	}
 
-	if pr.accepted.Chain == nil {
+	if repair.accepted.Chain == nil {
 		return nil
 	}
 
-	change := planLabelRepair(entry, row.Labels, pr.accepted.HasSignedLabelChange)
+	change := planLabelRepair(entry, row.Labels, repair.accepted.HasSignedLabelChange)
 	if len(change.Set)+len(change.RemoveKeys) == 0 {
 		return nil
 	}
 
-	if _, err := pr.client.UpdateLabels(ctx, entry.ID, change); err != nil {
+	if _, err := repair.client.UpdateLabels(ctx, entry.ID, change); err != nil {
 		return err
 	}
 
-	pr.Notef("gave %s the team's labels", entry.DisplayName())
+	repair.Notef("gave %s the team's labels", entry.DisplayName())
 	return nil
 }
 
-func (pr *planeRepair) reconcileImages(ctx context.Context) error {
-	tokens, err := pr.client.JoinTokens(ctx)
-	if err != nil || pr.accepted.Chain == nil {
+func (repair *planeRepair) reconcileImages(ctx context.Context) error {
+	tokens, err := repair.client.JoinTokens(ctx)
+	if err != nil || repair.accepted.Chain == nil {
 		return err
 	}
 
-	images := pr.accepted.Chain.Images
+	images := repair.accepted.Chain.Images
 	for _, token := range tokens.Images {
 		if !images[machinekey.Public(token.ImagePublicKey)].Retired {
 			continue
 		}
-		if err := pr.client.RevokeImageToken(ctx, token.TokenDigest); err != nil {
+		if err := repair.client.RevokeImageToken(ctx, token.TokenDigest); err != nil {
 			return err
 		}
-		pr.Notef("retired the image %s again", token.ImageName)
+		repair.Notef("retired the image %s again", token.ImageName)
 	}
 
 	for _, image := range images {
 		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.ImagePublicKey == string(image.SigningKey) })
-		if !image.Retired && !hasToken && image.MadeAt.Unix() >= pr.BackupAt.Unix() {
-			pr.leftForReview.ForgottenImages = append(pr.leftForReview.ForgottenImages, image.Name)
+		if !image.Retired && !hasToken && image.MadeAt.Unix() >= repair.BackupAt.Unix() {
+			repair.leftForReview.ForgottenImages = append(repair.leftForReview.ForgottenImages, image.Name)
 		}
 	}
 
-	slices.Sort(pr.leftForReview.ForgottenImages)
-	pr.leftForReview.ForgottenImages = slices.Compact(pr.leftForReview.ForgottenImages)
+	slices.Sort(repair.leftForReview.ForgottenImages)
+	repair.leftForReview.ForgottenImages = slices.Compact(repair.leftForReview.ForgottenImages)
 	return nil
 }
 
-func (pr *planeRepair) findUnlistedAccess(ctx context.Context) error {
-	r, err := pr.readAccessRecords(ctx)
-	pr.leftForReview.UnlistedAccess = unlistedPlaneAccess(pr.Plane.Team(), r, time.Now())
-	for _, member := range pr.Plane.Team().People {
+func (repair *planeRepair) findUnlistedAccess(ctx context.Context) error {
+	r, err := repair.readAccessRecords(ctx)
+	repair.leftForReview.UnlistedAccess = unlistedPlaneAccess(repair.Plane.Team(), r, time.Now())
+	for _, member := range repair.Plane.Team().People {
 		p := planeUserOf(member, r.Persons.Persons)
 		isActiveOwner := p != nil && p.Role == wire.RoleOwner && !p.Locked
 		if isActiveOwner && !member.Admin {
-			pr.leftForReview.NonAdminOwners = append(pr.leftForReview.NonAdminOwners, p.Name)
+			repair.leftForReview.NonAdminOwners = append(repair.leftForReview.NonAdminOwners, p.Name)
 		}
 	}
 	return err
