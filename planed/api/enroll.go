@@ -97,14 +97,13 @@ var errNoCode = &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.Code
 
 // enrollCodeError converts an error from looking up an enrollment code to an HTTP response.
 func enrollCodeError(err error) error {
-	var blocked *store.TooManyGuessesError
-	var living *store.AlreadyAdmittedError
-	switch {
-	case errors.Is(err, store.ErrNoCode):
+	if errors.Is(err, store.ErrNoCode) {
 		return errNoCode
-	case errors.As(err, &blocked):
+	}
+	if blocked, ok := errors.AsType[*store.TooManyGuessesError](err); ok {
 		return &rateLimitError{blocked.Wait, err.Error()}
-	case errors.As(err, &living):
+	}
+	if living, ok := errors.AsType[*store.AlreadyAdmittedError](err); ok {
 		return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "if the machine lost that credential, run fleet delete " + living.Machine + " and approve the same code again"}}
 	}

@@ -322,9 +322,9 @@ func (a *API) addDrillStragglers(ctx context.Context, doc *wire.MaterialRotation
 		}
 
 		r, err := a.Store.Machine(ctx, who)
-		var gone *store.MachineDeletedError
+		_, isDeleted := errors.AsType[*store.MachineDeletedError](err)
 		switch {
-		case errors.Is(err, store.ErrNotFound), errors.As(err, &gone):
+		case errors.Is(err, store.ErrNotFound), isDeleted:
 			continue
 		case err != nil:
 			return err

@@ -21,7 +21,8 @@ type arrayWriter struct {
 }
 
 func (w *arrayWriter) add(v any) error {
-	if w.elementBuf.Reset(); w.bytesWritten > 0 {
+	w.elementBuf.Reset()
+	if w.bytesWritten > 0 {
 		w.elementBuf.WriteByte(',')
 	}
 	_, isMachine := v.(*wire.Machine)
