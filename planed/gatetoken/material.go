@@ -109,49 +109,49 @@ func tokensToAdopt(s rotation.State, found FileTokens, pool []*token, edited boo
 }
 
 // ReadLocalValues implements rotation.SharedSetting. If the files are outdated, it returns the plane's current tokens instead.
-func (ss SharedSetting) ReadLocalValues() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
+func (setting SharedSetting) ReadLocalValues() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
 	ctx := context.Background()
-	found, err := ss.ReadFiles()
+	found, err := setting.ReadFiles()
 	if err != nil {
 		return primary, nil, nil, err
 	}
 
-	s, err := ss.Store.RotationState(ctx, wire.MaterialGate)
+	s, err := setting.Store.RotationState(ctx, wire.MaterialGate)
 	if err != nil {
 		return primary, nil, nil, err
 	}
 
-	held := ss.loadedTokens()
-	pool, err := ss.TokenPool.addAndPrune(ctx, s, append(held.tokens(), found.tokens()...))
+	held := setting.loadedTokens()
+	pool, err := setting.TokenPool.addAndPrune(ctx, s, append(held.tokens(), found.tokens()...))
 	if err != nil {
 		return primary, nil, nil, err
 	}
 
-	edited := ss.wasEditedExternally(s, found, held)
+	edited := setting.wasEditedExternally(s, found, held)
 	use := tokensToAdopt(s, found, pool, edited)
 	if use.primary == nil {
 		return primary, nil, nil, fmt.Errorf(
 			"version %d of the gate token in %s was retired, and the current one is lost; replace the file with one from planed gate new --version %d",
-			found.primary.version, ss.primaryPath, s.HighestVersion+1)
+			found.primary.version, setting.primaryPath, s.HighestVersion+1)
 	}
 
-	ss.lastRevert.Store(nil)
+	setting.lastRevert.Store(nil)
 	if edited && (found.hasRetiredToken(s) || found.hasOnlyOldToken(s)) {
-		ss.warnFilesReverted(s, found)
+		setting.warnFilesReverted(s, found)
 	} else if !use.hasSameTokens(found) {
-		ss.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
+		setting.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
 			"found", found.primary.version, "current", s.TargetVersion())
 	}
 
 	primary, secondary = use.VersionDigests()
-	return primary, secondary, func() { ss.SetLoadedTokens(found) }, nil
+	return primary, secondary, func() { setting.SetLoadedTokens(found) }, nil
 }
 
 // wasEditedExternally reports whether someone other than the plane changed the files since it held their tokens.
-func (ss SharedSetting) wasEditedExternally(s rotation.State, found, held FileTokens) bool {
+func (setting SharedSetting) wasEditedExternally(s rotation.State, found, held FileTokens) bool {
 	switch {
 	case held.primary == nil: // the process is starting
-		return !ss.IsReplica
+		return !setting.IsReplica
 	case found.hasSameTokens(held):
 		return false
 	case held.needsRewrite: // the plane could not write the files, so only the end of a manual rotation counts
@@ -160,33 +160,33 @@ func (ss SharedSetting) wasEditedExternally(s rotation.State, found, held FileTo
 	return true
 }
 
-func (ss SharedSetting) warnFilesReverted(s rotation.State, found FileTokens) {
-	if !ss.FilesRecentlyReverted() {
+func (setting SharedSetting) warnFilesReverted(s rotation.State, found FileTokens) {
+	if !setting.FilesRecentlyReverted() {
 		message := "the gate token file was reverted to a retired version; keeping the current token"
 		if found.primary != nil && found.primary.version == s.CurrentVersion && isRetired(s, found.primary) {
 			message = "the gate token file has a new value under the current version; keeping the current token until the version is raised"
 		}
-		ss.Log.Warn(message, "file", ss.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
+		setting.Log.Warn(message, "file", setting.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
 	}
-	ss.lastRevert.Store(&fileRevert{at: time.Now(), highestVersion: s.HighestVersion})
+	setting.lastRevert.Store(&fileRevert{at: time.Now(), highestVersion: s.HighestVersion})
 }
 
 // PrepareVersion implements rotation.SharedSetting. It prefers a token that an operator has put into the files. All replicas
 // choose the token that reached the pool first.
-func (ss SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, error) {
-	found, err := ss.ReadFiles()
+func (setting SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, error) {
+	found, err := setting.ReadFiles()
 	if err != nil {
 		return rotation.VersionDigest{}, err
 	}
 
-	made, err := ss.TokenPool.addIfAbsent(context.Background(), cmp.Or(found.byVersion(version), &token{version, secret.New(prefix)}))
+	made, err := setting.TokenPool.addIfAbsent(context.Background(), cmp.Or(found.byVersion(version), &token{version, secret.New(prefix)}))
 	if err != nil {
 		return rotation.VersionDigest{}, err
 	}
 
 	// Write the file now, so that a read-only directory stops the rotation while it can still be aborted.
 	if found.byVersion(version) == nil && cmp.Or(found.secondary, made).version <= version {
-		err = writeToken(ss.secondaryPath, made)
+		err = writeToken(setting.secondaryPath, made)
 	}
 
 	return made.versionDigest(), err
@@ -194,9 +194,9 @@ func (ss SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, e
 
 // FetchRequiredValues implements rotation.Follower. A plane that cannot write its files still accepts the right tokens.
 // The write error surfaces later, when EraseAllExcept runs.
-func (ss SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
-	held := ss.loadedTokens()
-	pool, err := ss.TokenPool.addAndPrune(ctx, s, held.tokens())
+func (setting SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
+	held := setting.loadedTokens()
+	pool, err := setting.TokenPool.addAndPrune(ctx, s, held.tokens())
 	if err != nil {
 		return err
 	}
@@ -206,37 +206,37 @@ func (ss SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.Stat
 		return errors.New("no replica has shared the current gate token")
 	}
 
-	found, _ := ss.ReadFiles() // unreadable files count as empty
+	found, _ := setting.ReadFiles() // unreadable files count as empty
 	reverted := !held.needsRewrite && !found.hasSameTokens(held) && found.hasRetiredToken(s)
 	if reverted {
-		ss.warnFilesReverted(s, found)
+		setting.warnFilesReverted(s, found)
 	} else if want.hasSameTokens(held) {
 		return nil
 	}
 
 	if found.hasVersionNewerThan(s) {
 		want.needsRewrite = true // an operator has added a new token, but has not reloaded the plane yet
-	} else if err := ss.writeFiles(want); err != nil {
-		ss.Log.Error("cannot write the gate token", "error", err.Error())
+	} else if err := setting.writeFiles(want); err != nil {
+		setting.Log.Error("cannot write the gate token", "error", err.Error())
 		want.needsRewrite = true
 	}
 
-	ss.SetLoadedTokens(want)
+	setting.SetLoadedTokens(want)
 	return nil
 }
 
 // VerifyRefused verifies that the plane rejects a retired token by sending a test request with it. A token that has
 // already been erased needs no test, because the plane accepts only tokens that it holds.
-func (ss SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
-	t := ss.loadedTokens().byVersion(retired)
+func (setting SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
+	t := setting.loadedTokens().byVersion(retired)
 	if t == nil {
 		return nil
 	}
 
 	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
 	// token would pass this test.
-	if good, ok := ss.TargetToken(); ok {
-		refused, err := ss.TestTokenRefused(ctx, good.Value)
+	if good, ok := setting.TargetToken(); ok {
+		refused, err := setting.TestTokenRefused(ctx, good.Value)
 		if err != nil {
 			return err
 		}
@@ -245,7 +245,7 @@ func (ss SharedSetting) VerifyRefused(ctx context.Context, retired int64) error 
 		}
 	}
 
-	refused, err := ss.TestTokenRefused(ctx, t.value.Reveal())
+	refused, err := setting.TestTokenRefused(ctx, t.value.Reveal())
 	if err != nil {
 		return err
 	}
