@@ -97,7 +97,8 @@ type nonceUse [16]byte
 
 func (v *Verifier) init() {
 	v.initOnce.Do(func() {
-		if rand.Read(v.nonceKey[:]); v.NonceKey != nil {
+		rand.Read(v.nonceKey[:])
+		if v.NonceKey != nil {
 			v.nonceKey = *v.NonceKey
 		}
 		v.usedNoncesByKey = map[string]usedNonces{}
@@ -373,7 +374,8 @@ func (v *Verifier) SweepExpiredNonces() {
 	defer v.mu.Unlock()
 	now := v.Now()
 	for key, of := range v.usedNoncesByKey {
-		if of.expire(now); len(of) == 0 {
+		of.expire(now)
+		if len(of) == 0 {
 			delete(v.usedNoncesByKey, key)
 		}
 	}
