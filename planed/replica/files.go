@@ -259,17 +259,17 @@ type syncedSetting struct {
 
 // ReadLocalValues implements rotation.SharedSetting. It syncs the local files from the database first, so that the rotation
 // engine never adopts an outdated value.
-func (ss syncedSetting) ReadLocalValues() (rotation.VersionDigest, *rotation.VersionDigest, func(), error) {
-	if err := ss.files.Pull(context.Background()); err != nil {
+func (setting syncedSetting) ReadLocalValues() (rotation.VersionDigest, *rotation.VersionDigest, func(), error) {
+	if err := setting.files.Pull(context.Background()); err != nil {
 		return rotation.VersionDigest{}, nil, nil, err
 	}
-	return ss.SharedSetting.ReadLocalValues()
+	return setting.SharedSetting.ReadLocalValues()
 }
 
 // FetchRequiredValues implements rotation.Follower.
-func (ss syncedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
-	err := ss.files.Pull(ctx)
-	if inner, ok := ss.SharedSetting.(rotation.Follower); ok && err == nil {
+func (setting syncedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
+	err := setting.files.Pull(ctx)
+	if inner, ok := setting.SharedSetting.(rotation.Follower); ok && err == nil {
 		err = inner.FetchRequiredValues(ctx, s)
 	}
 	return err
@@ -277,12 +277,12 @@ func (ss syncedSetting) FetchRequiredValues(ctx context.Context, s rotation.Stat
 
 // EraseAllExcept implements rotation.SharedSetting. After erasing the old version locally, it publishes the changed files, so
 // that they are in the database before the rotation ends.
-func (ss syncedSetting) EraseAllExcept(keep int64) error {
-	ss.files.mu.Lock()
-	defer ss.files.mu.Unlock()
-	if err := ss.SharedSetting.EraseAllExcept(keep); err != nil {
-		ss.files.lastSynced = nil
+func (setting syncedSetting) EraseAllExcept(keep int64) error {
+	setting.files.mu.Lock()
+	defer setting.files.mu.Unlock()
+	if err := setting.SharedSetting.EraseAllExcept(keep); err != nil {
+		setting.files.lastSynced = nil
 		return err
 	}
-	return ss.files.sync(context.Background(), true)
+	return setting.files.sync(context.Background(), true)
 }

@@ -56,8 +56,8 @@ type syncRound struct {
 
 // RequireSupportedPeers returns an error if another replica that is serving is too old. Such a replica
 // would drop or misread this one's data. "name" is this replica's name: a report under it comes from the process that it replaces.
-func (m *Instance) RequireSupportedPeers(ctx context.Context, name string) error {
-	all, _, err := m.readReports(ctx)
+func (inst *Instance) RequireSupportedPeers(ctx context.Context, name string) error {
+	all, _, err := inst.readReports(ctx)
 	for _, r := range all {
 		if r.Name != name && r.State == admin.ReplicaServing && r.Level.IsTooOld() {
 			return fault.New(fault.Refused, tooold.CodePlane, "the replica %s has version %s, which is too old to run beside this planed", r.Name, r.Version).
@@ -68,14 +68,14 @@ func (m *Instance) RequireSupportedPeers(ctx context.Context, name string) error
 }
 
 // Join performs the first synchronization with the database. Call it before any of the methods below.
-func (m *Instance) Join(ctx context.Context) error {
-	m.kick, m.nextRound = make(chan struct{}, 1), &syncRound{done: make(chan struct{})}
-	m.lastReportAt.Store(new(time.Time))
-	return m.runSyncRound(ctx)
+func (inst *Instance) Join(ctx context.Context) error {
+	inst.kick, inst.nextRound = make(chan struct{}, 1), &syncRound{done: make(chan struct{})}
+	inst.lastReportAt.Store(new(time.Time))
+	return inst.runSyncRound(ctx)
 }
 
 // Run periodically synchronizes with the database until ctx is done.
-func (m *Instance) Run(ctx context.Context) {
+func (inst *Instance) Run(ctx context.Context) {
 	sweep := time.NewTicker(time.Minute)
 	defer sweep.Stop()
 
@@ -84,54 +84,54 @@ func (m *Instance) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-sweep.C:
-			m.Shared.store.SweepShared(ctx, time.Now()) // ignore errors: the next sweep retries
-		case <-m.kick:
+			inst.Shared.store.SweepShared(ctx, time.Now()) // ignore errors: the next sweep retries
+		case <-inst.kick:
 		case <-time.After(roundInterval):
 		}
-		m.runSyncRound(ctx)
+		inst.runSyncRound(ctx)
 		time.Sleep(minRoundInterval)
 	}
 }
 
 // Leave tells the other replicas that this one has stopped. Call it after Run has returned.
-func (m *Instance) Leave(ctx context.Context) error {
-	return m.exchangeReports(ctx, admin.ReplicaStopped)
+func (inst *Instance) Leave(ctx context.Context) error {
+	return inst.exchangeReports(ctx, admin.ReplicaStopped)
 }
 
-func (m *Instance) runSyncRound(running context.Context) error {
+func (inst *Instance) runSyncRound(running context.Context) error {
 	ctx, cancel := context.WithTimeout(store.WithUrgency(running), maxStaleness)
 	defer cancel()
-	m.mu.Lock()
-	r, began := m.nextRound, time.Now()
-	m.nextRound = &syncRound{done: make(chan struct{})}
-	m.mu.Unlock()
-	r.err = m.ReloadCachedState(ctx)
+	inst.mu.Lock()
+	r, began := inst.nextRound, time.Now()
+	inst.nextRound = &syncRound{done: make(chan struct{})}
+	inst.mu.Unlock()
+	r.err = inst.ReloadCachedState(ctx)
 	close(r.done)
 
 	err := r.err
-	if err == nil && began.Sub(*m.lastReportAt.Load()) >= roundInterval {
-		if err = m.exchangeReports(ctx, admin.ReplicaServing); err == nil {
-			m.lastReportAt.Store(&began)
+	if err == nil && began.Sub(*inst.lastReportAt.Load()) >= roundInterval {
+		if err = inst.exchangeReports(ctx, admin.ReplicaServing); err == nil {
+			inst.lastReportAt.Store(&began)
 		}
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if err != nil && m.lastErr == nil && running.Err() == nil {
-		m.Log.Error("this replica cannot synchronize with the database", "error", err.Error())
-	} else if err == nil && m.lastErr != nil {
-		m.Log.Info("this replica is up to date again")
+	inst.mu.Lock()
+	defer inst.mu.Unlock()
+	if err != nil && inst.lastErr == nil && running.Err() == nil {
+		inst.Log.Error("this replica cannot synchronize with the database", "error", err.Error())
+	} else if err == nil && inst.lastErr != nil {
+		inst.Log.Info("this replica is up to date again")
 	}
-	m.lastErr = err
+	inst.lastErr = err
 	return err
 }
 
 // readReports returns the latest report of each replica, and a map from replica name to record revision.
-func (m *Instance) readReports(ctx context.Context) (all []admin.Replica, revisions map[string]int64, err error) {
-	records, err := m.Shared.store.ListShared(ctx, prefixReplica)
+func (inst *Instance) readReports(ctx context.Context) (all []admin.Replica, revisions map[string]int64, err error) {
+	records, err := inst.Shared.store.ListShared(ctx, prefixReplica)
 	revisions = map[string]int64{}
 	for _, record := range records {
 		var r admin.Replica
-		plain, err := m.Shared.decrypt(record)
+		plain, err := inst.Shared.decrypt(record)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -157,58 +157,58 @@ func withoutStaleClaims(r admin.Replica, now time.Time) admin.Replica {
 }
 
 // exchangeReports reads the other replicas' status reports and publishes this replica's own.
-func (m *Instance) exchangeReports(ctx context.Context, state string) error {
-	all, revisions, err := m.readReports(ctx)
+func (inst *Instance) exchangeReports(ctx context.Context, state string) error {
+	all, revisions, err := inst.readReports(ctx)
 	if err != nil {
 		return err
 	}
 
-	me := m.ownReport(state)
+	me := inst.ownReport(state)
 	mine := store.SharedRecord{Name: prefixReplica + me.Name, Revision: revisions[me.Name], Expires: me.ReportedAt.Add(reportTTL)}
-	hasDuplicate := !m.lastReportAt.Load().IsZero() &&
+	hasDuplicate := !inst.lastReportAt.Load().IsZero() &&
 		slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && processID(r) != processID(me) })
 	others := slices.DeleteFunc(all, func(r admin.Replica) bool { return r.Name == me.Name })
 
-	m.mu.Lock()
-	if m.peers = others; hasDuplicate {
-		m.duplicateNameSeenAt = time.Now()
+	inst.mu.Lock()
+	if inst.peers = others; hasDuplicate {
+		inst.duplicateNameSeenAt = time.Now()
 	}
-	m.mu.Unlock()
+	inst.mu.Unlock()
 
 	if mine.Value, err = json.Marshal(me); err != nil {
 		return err
 	}
 
-	return m.Shared.write(ctx, mine)
+	return inst.Shared.write(ctx, mine)
 }
 
 // processID returns an ID for a replica's process. The ID changes when the replica restarts.
 func processID(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.StartedAt.UnixMilli()) }
 
-func (m *Instance) ownReport(state string) admin.Replica {
-	me := m.BuildReport()
+func (inst *Instance) ownReport(state string) admin.Replica {
+	me := inst.BuildReport()
 	me.Level = wire.CurrentLevel
 	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if time.Since(m.duplicateNameSeenAt) < maxStaleness {
+	inst.mu.Lock()
+	defer inst.mu.Unlock()
+	if time.Since(inst.duplicateNameSeenAt) < maxStaleness {
 		me.WaitingFor = append(me.WaitingFor, "a unique name: another process has the same --replica-name")
 	}
 	return me
 }
 
 // Ready reports whether the replica has recently read and written the store. It takes no lock.
-func (m *Instance) Ready() bool { return time.Since(*m.lastReportAt.Load()) < maxStaleness }
+func (inst *Instance) Ready() bool { return time.Since(*inst.lastReportAt.Load()) < maxStaleness }
 
 // WaitUntilCurrent waits until the replica knows everything that the store contained at the time of the call.
 // Concurrent calls share one read. Errors wrap store.ErrStorage.
-func (m *Instance) WaitUntilCurrent(ctx context.Context) (err error) {
-	m.mu.Lock()
-	r := m.nextRound
-	m.mu.Unlock()
+func (inst *Instance) WaitUntilCurrent(ctx context.Context) (err error) {
+	inst.mu.Lock()
+	r := inst.nextRound
+	inst.mu.Unlock()
 
 	select {
-	case m.kick <- struct{}{}:
+	case inst.kick <- struct{}{}:
 	default:
 	}
 
@@ -229,20 +229,20 @@ func (m *Instance) WaitUntilCurrent(ctx context.Context) (err error) {
 }
 
 // ReplicaStatuses returns this replica's status, followed by the cached reports of the others, sorted by name.
-func (m *Instance) ReplicaStatuses() []admin.Replica {
-	me := m.ownReport(admin.ReplicaServing)
-	me.Self, me.ReportedAt.Time = true, *m.lastReportAt.Load()
+func (inst *Instance) ReplicaStatuses() []admin.Replica {
+	me := inst.ownReport(admin.ReplicaServing)
+	me.Self, me.ReportedAt.Time = true, *inst.lastReportAt.Load()
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	inst.mu.Lock()
+	defer inst.mu.Unlock()
 
-	if m.lastErr != nil {
-		me.State, me.WaitingFor = admin.ReplicaWaiting, append(me.WaitingFor, "the database: "+m.lastErr.Error())
-	} else if !m.Ready() {
+	if inst.lastErr != nil {
+		me.State, me.WaitingFor = admin.ReplicaWaiting, append(me.WaitingFor, "the database: "+inst.lastErr.Error())
+	} else if !inst.Ready() {
 		me.State, me.WaitingFor = admin.ReplicaWaiting, append(me.WaitingFor, "the database to respond")
 	}
 
-	others := slices.SortedFunc(slices.Values(m.peers), func(a, b admin.Replica) int { return cmp.Compare(a.Name, b.Name) })
+	others := slices.SortedFunc(slices.Values(inst.peers), func(a, b admin.Replica) int { return cmp.Compare(a.Name, b.Name) })
 	if me.State != admin.ReplicaServing {
 		for i := range others {
 			others[i].State = admin.ReplicaUnknown
