@@ -146,7 +146,8 @@ func (s *Server) RestartAfterMigration(ctx context.Context) *Server {
 			next, err = Start(o)
 		}
 
-		if unlock(); err == nil {
+		unlock()
+		if err == nil {
 			return next
 		}
 		if err.Error() != last {
