@@ -66,20 +66,20 @@ func formerDepotAddrs(settings string, was, want urlLayout) []string {
 	})
 }
 
-func (s *installer) startDepot(ctx context.Context) error {
+func (inst *installer) startDepot(ctx context.Context) error {
 	settings, err := readFileOrEmpty(depotSettingsFile)
 	if err != nil {
 		return err
 	}
 
-	former := strings.Join(formerDepotAddrs(settings, s.oldLayout, s.newLayout), ",")
+	former := strings.Join(formerDepotAddrs(settings, inst.oldLayout, inst.newLayout), ",")
 	settings = withEnvFileValue(settings, formerListen, former)
 	// An address that the user chose stays, unless the layout's address changes or the port is shared.
-	if listen := s.newLayout.listenAddrs()[depotUnit]; listen != s.oldLayout.listenAddrs()[depotUnit] || s.newLayout.sharesPort() {
+	if listen := inst.newLayout.listenAddrs()[depotUnit]; listen != inst.oldLayout.listenAddrs()[depotUnit] || inst.newLayout.sharesPort() {
 		settings = withEnvFileValue(settings, "LISTEN", listen)
 	}
-	if s.oldLayout.depotURL != s.newLayout.depotURL {
-		settings = withEnvFileValue(settings, "URL", s.newLayout.depotURL)
+	if inst.oldLayout.depotURL != inst.newLayout.depotURL {
+		settings = withEnvFileValue(settings, "URL", inst.newLayout.depotURL)
 	}
 
 	if err := depotUnit.stopAndWriteIfChanged(ctx, depotSettingsFile, settings); err != nil {
@@ -91,23 +91,23 @@ func (s *installer) startDepot(ctx context.Context) error {
 		return err
 	}
 
-	if err := retryUntilStartTimeout(ctx, func() error { return s.probeDepot(ctx, envFileValue(settings, "LISTEN")) }); err != nil {
+	if err := retryUntilStartTimeout(ctx, func() error { return inst.probeDepot(ctx, envFileValue(settings, "LISTEN")) }); err != nil {
 		return depotUnit.wrapFailure(err)
 	}
 
-	s.ReportStep("depot", "%s at %s, as the service depotd with its own account", describeStarted(started), s.newLayout.depotURL)
-	if s.oldLayout.depotURL != "" && s.oldLayout.depotURL != s.newLayout.depotURL {
-		s.ReportStep("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", s.oldLayout.depotURL, s.newLayout.depotURL, s.depotPin)
+	inst.ReportStep("depot", "%s at %s, as the service depotd with its own account", describeStarted(started), inst.newLayout.depotURL)
+	if inst.oldLayout.depotURL != "" && inst.oldLayout.depotURL != inst.newLayout.depotURL {
+		inst.ReportStep("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", inst.oldLayout.depotURL, inst.newLayout.depotURL, inst.depotPin)
 	}
 	if former != "" {
-		s.ReportStep("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd",
+		inst.ReportStep("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd",
 			former, formerListen, depotSettingsFile)
 	}
 
 	return nil
 }
 
-func (s *installer) loadDepotPin() error {
+func (inst *installer) loadDepotPin() error {
 	text, err := readFileOrEmpty(depotIdentityFile)
 	if err != nil {
 		return err
@@ -127,17 +127,17 @@ func (s *installer) loadDepotPin() error {
 		return err
 	}
 
-	s.depotPin = ca.Pin(certificate)
+	inst.depotPin = ca.Pin(certificate)
 	return nil
 }
 
 // probeDepot sets depotPin, and returns an error until the depot answers. "listen" is empty for the unit's default.
-func (s *installer) probeDepot(ctx context.Context, listen string) error {
-	if err := s.loadDepotPin(); err != nil {
+func (inst *installer) probeDepot(ctx context.Context, listen string) error {
+	if err := inst.loadDepotPin(); err != nil {
 		return err
 	}
 	if listen == "" {
 		listen = net.JoinHostPort("", depotPort)
 	}
-	return checkServerPin(ctx, listen, s.newLayout.depotURL, s.depotPin)
+	return checkServerPin(ctx, listen, inst.newLayout.depotURL, inst.depotPin)
 }

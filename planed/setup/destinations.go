@@ -31,8 +31,8 @@ func loadDestinations() ([]destination.Destination, error) {
 }
 
 // configureDestination adds, replaces or removes the destination for NotifyOptions.Labels, and keeps all others.
-func (s *installer) configureDestination(ctx context.Context) error {
-	account, err := s.ensurePlaneAccount(ctx)
+func (inst *installer) configureDestination(ctx context.Context) error {
+	account, err := inst.ensurePlaneAccount(ctx)
 	if err != nil {
 		return err
 	}
@@ -51,15 +51,15 @@ func (s *installer) configureDestination(ctx context.Context) error {
 		return err
 	}
 
-	d := s.Notify.destination()
+	d := inst.Notify.destination()
 	others := slices.DeleteFunc(slices.Clone(all), func(old destination.Destination) bool { return old.Selector() == d.Selector() })
 	existed := len(others) < len(all)
-	if s.Notify.TurnOff {
+	if inst.Notify.TurnOff {
 		if !existed {
 			return fault.New(fault.NotFound, wire.CodeNotFound, "there is no destination for %s", d.Selector()).
 				WithHint("to list the destinations, run: sudo %sstatus", alertkind.RunAsPlanePrefix)
 		}
-		return s.saveDestinations(ctx, account, others, "removed the destination for "+d.Selector())
+		return inst.saveDestinations(ctx, account, others, "removed the destination for "+d.Selector())
 	}
 
 	if len(others) >= destination.MaxCount {
@@ -67,24 +67,24 @@ func (s *installer) configureDestination(ctx context.Context) error {
 			WithHint("remove one with --for and --no-notify")
 	}
 	if d.MailTo != "" && d.SMTPURL == "" {
-		if d, err = s.withMainSMTPSettings(ctx, account, options, d); err != nil {
+		if d, err = inst.withMainSMTPSettings(ctx, account, options, d); err != nil {
 			return err
 		}
 	}
-	if err := s.testDestination(ctx, account, options, d); err != nil {
+	if err := inst.testDestination(ctx, account, options, d); err != nil {
 		return err
 	}
 
 	all = append(others, d)
 	slices.SortFunc(all, func(a, b destination.Destination) int { return strings.Compare(a.Selector(), b.Selector()) })
 	if existed {
-		return s.saveDestinations(ctx, account, all, "replaced the destination for "+d.Selector())
+		return inst.saveDestinations(ctx, account, all, "replaced the destination for "+d.Selector())
 	}
-	return s.saveDestinations(ctx, account, all, "added a destination for "+d.Selector())
+	return inst.saveDestinations(ctx, account, all, "added a destination for "+d.Selector())
 }
 
 // withMainSMTPSettings copies the server, the sender and the login, so that the destination outlives a change of the main one.
-func (s *installer) withMainSMTPSettings(
+func (inst *installer) withMainSMTPSettings(
 	ctx context.Context, account *syscall.Credential, options planeOptions, d destination.Destination,
 ) (destination.Destination, error) {
 	d.SMTPURL = envFileValue(options.envText, "NOTIFY_SMTP")
@@ -92,7 +92,7 @@ func (s *installer) withMainSMTPSettings(
 		return d, fault.Usagef("--mail-to requires --smtp, because the plane has no mail settings to copy").
 			WithHint("add --smtp smtps://HOST and --mail-from ADDRESS; to log in, also add --smtp-password-file FILE")
 	}
-	d.MailFrom = cmp.Or(s.Notify.MailFrom, envFileValue(options.envText, "NOTIFY_FROM"), d.MailTo)
+	d.MailFrom = cmp.Or(inst.Notify.MailFrom, envFileValue(options.envText, "NOTIFY_FROM"), d.MailTo)
 
 	netrc := envFileValue(options.envText, "NOTIFY_NETRC")
 	if netrc == "" {
@@ -107,7 +107,7 @@ func (s *installer) withMainSMTPSettings(
 	return d, nil
 }
 
-func (s *installer) testDestination(
+func (inst *installer) testDestination(
 	ctx context.Context, account *syscall.Credential, options planeOptions, d destination.Destination,
 ) error {
 	doc := wire.ScopedNotification{
@@ -119,19 +119,19 @@ func (s *installer) testDestination(
 		return errTestMessage(err)
 	}
 
-	s.ReportStep("notify", "sent a test message to %s", s.Notify.describeRecipient())
+	inst.ReportStep("notify", "sent a test message to %s", inst.Notify.describeRecipient())
 	return nil
 }
 
 // saveDestinations restarts the plane if they change. The drop-in never names a missing file, even after an interruption.
-func (s *installer) saveDestinations(
+func (inst *installer) saveDestinations(
 	ctx context.Context, account *syscall.Credential, all []destination.Destination, outcome string,
 ) error {
 	var err error
 	if len(all) == 0 {
-		err = s.removeDestinationFiles(ctx)
+		err = inst.removeDestinationFiles(ctx)
 	} else {
-		err = s.writeDestinationFiles(ctx, account, all)
+		err = inst.writeDestinationFiles(ctx, account, all)
 	}
 	if err != nil {
 		return err
@@ -141,26 +141,26 @@ func (s *installer) saveDestinations(
 		return err
 	}
 
-	s.ReportStep("notify", "%s", outcome)
+	inst.ReportStep("notify", "%s", outcome)
 	return nil
 }
 
-func (s *installer) removeDestinationFiles(ctx context.Context) error {
-	s.backupIsOutdated = true
+func (inst *installer) removeDestinationFiles(ctx context.Context) error {
+	inst.backupIsOutdated = true
 	if err := planeUnit.stopAndWriteIfChanged(ctx, destinationsDropIn, ""); err != nil {
 		return err
 	}
 	return removeIfPresent(destinationsFile)
 }
 
-func (s *installer) writeDestinationFiles(ctx context.Context, account *syscall.Credential, all []destination.Destination) error {
+func (inst *installer) writeDestinationFiles(ctx context.Context, account *syscall.Credential, all []destination.Destination) error {
 	text, err := destination.Encode(all)
 	if err != nil {
 		return err
 	}
 
 	if old, _ := readAs(ctx, account, destinationsFile); string(old) != string(text) { // a missing file counts as changed
-		s.backupIsOutdated = true
+		inst.backupIsOutdated = true
 		if err := planeUnit.systemctl(ctx, "stop"); err != nil {
 			return err
 		}

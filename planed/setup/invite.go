@@ -30,21 +30,21 @@ const (
 )
 
 // readInvitation returns the invitation in the file of the options. Its Servers is nil if there is no file.
-func (s *installer) readInvitation() (invitation.Invitation, error) {
-	text, err := readFileOrEmpty(s.InviteFile)
+func (inst *installer) readInvitation() (invitation.Invitation, error) {
+	text, err := readFileOrEmpty(inst.InviteFile)
 	if text == "" || err != nil {
 		return invitation.Invitation{}, err
 	}
 	found, err := invitation.Parse([]byte(text))
 	if err != nil || found.Servers == nil {
-		return found, fault.New(fault.Refused, wire.CodeConflict, "%s already exists and is not an invitation from planed setup", s.InviteFile).
+		return found, fault.New(fault.Refused, wire.CodeConflict, "%s already exists and is not an invitation from planed setup", inst.InviteFile).
 			WithHint("choose another file with --invite-out")
 	}
 	return found, nil
 }
 
-func (s *installer) checkInvitePath(context.Context) error {
-	dir, err := filepath.EvalSymlinks(filepath.Dir(s.InviteFile))
+func (inst *installer) checkInvitePath(context.Context) error {
+	dir, err := filepath.EvalSymlinks(filepath.Dir(inst.InviteFile))
 	if err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
 	}
@@ -52,14 +52,14 @@ func (s *installer) checkInvitePath(context.Context) error {
 		return fault.Usagef("the invitation contains a depot secret, so it must be stored outside %s", PlaneDir).
 			WithHint("choose another file with --invite-out")
 	}
-	_, err = s.readInvitation()
+	_, err = inst.readInvitation()
 	return err
 }
 
 // issueInvitationIfNeeded writes the invitation, and returns false if none is needed.
-func (s *installer) issueInvitationIfNeeded(ctx context.Context) (bool, error) {
+func (inst *installer) issueInvitationIfNeeded(ctx context.Context) (bool, error) {
 	if isLockedAfterRestore() {
-		s.ReportStep("invitation",
+		inst.ReportStep("invitation",
 			"the server is waiting for fleet login --invite-file with the invitation from the restore; if that invitation is lost, repeat the restore")
 		return false, nil
 	}
@@ -69,14 +69,14 @@ func (s *installer) issueInvitationIfNeeded(ctx context.Context) (bool, error) {
 		return false, err
 	}
 
-	if used && !s.NewInvitation {
-		s.ReportStep("invitation", "none, because a user has already logged in; use --new-invitation to write another one")
+	if used && !inst.NewInvitation {
+		inst.ReportStep("invitation", "none, because a user has already logged in; use --new-invitation to write another one")
 		return false, nil
 	}
 
-	if !used && cmp.Or(s.OwnerToInvite, s.plane.FirstOwner) != s.plane.FirstOwner { // a second name would leave two open invitations
-		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has already invited %s as its first owner", s.plane.FirstOwner).
-			WithHint("omit --owner, log in, and then run: fleet person add %s --role owner", s.OwnerToInvite)
+	if !used && cmp.Or(inst.OwnerToInvite, inst.plane.FirstOwner) != inst.plane.FirstOwner { // a second name would leave two open invitations
+		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has already invited %s as its first owner", inst.plane.FirstOwner).
+			WithHint("omit --owner, log in, and then run: fleet person add %s --role owner", inst.OwnerToInvite)
 	}
 
 	signers, err := readFileOrEmpty(depotSignersFile)
@@ -84,41 +84,41 @@ func (s *installer) issueInvitationIfNeeded(ctx context.Context) (bool, error) {
 		return false, err
 	}
 
-	invited, err := s.readInvitation()
+	invited, err := inst.readInvitation()
 	if err != nil {
 		return false, err
 	}
 
 	atDepot, isCurrent := findUsableInvitation(invited, signers)
 	verb := "kept"
-	if !isCurrent || s.NewInvitation {
+	if !isCurrent || inst.NewInvitation {
 		verb = "wrote"
-		if invited, atDepot, err = s.createInvitationAtServers(ctx, signers, used); err != nil {
+		if invited, atDepot, err = inst.createInvitationAtServers(ctx, signers, used); err != nil {
 			return false, err
 		}
 	}
 
-	if err := s.writeInvitationFile(invited.PlaneSecret, invited.Servers.DepotSecret); err != nil {
+	if err := inst.writeInvitationFile(invited.PlaneSecret, invited.Servers.DepotSecret); err != nil {
 		return false, err
 	}
 
-	s.ReportStep("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, s.InviteFile, cmp.Or(s.OwnerToInvite, s.plane.FirstOwner),
+	inst.ReportStep("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, inst.InviteFile, cmp.Or(inst.OwnerToInvite, inst.plane.FirstOwner),
 		atDepot.ExpiresAt.Local().Format(time.DateTime))
-	if verb == "wrote" && s.oldLayout.planeURL != "" {
-		s.ReportStep("invitation", "the owner's previous invitation is no longer valid")
+	if verb == "wrote" && inst.oldLayout.planeURL != "" {
+		inst.ReportStep("invitation", "the owner's previous invitation is no longer valid")
 	}
 
 	return true, nil
 }
 
-func (s *installer) writeInvitationFile(atPlane, atDepot secret.Text) error {
-	servers := &invitation.Servers{PlaneURL: s.newLayout.planeURL, PlaneCAPin: s.plane.CAPin,
-		DepotURL: s.newLayout.depotURL, DepotPin: s.depotPin, DepotSecret: atDepot}
+func (inst *installer) writeInvitationFile(atPlane, atDepot secret.Text) error {
+	servers := &invitation.Servers{PlaneURL: inst.newLayout.planeURL, PlaneCAPin: inst.plane.CAPin,
+		DepotURL: inst.newLayout.depotURL, DepotPin: inst.depotPin, DepotSecret: atDepot}
 	text := invitation.Invitation{PlaneSecret: atPlane, Servers: servers, ServerRestored: isLockedAfterRestore()}.Format()
-	if err := durable.WriteFile(s.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
+	if err := durable.WriteFile(inst.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
 	}
-	return os.Lchown(s.InviteFile, s.InviteFileOwnerUID, -1)
+	return os.Lchown(inst.InviteFile, inst.InviteFileOwnerUID, -1)
 }
 
 // findUsableInvitation reports whether both servers would take an invitation that nobody has used.
@@ -136,7 +136,7 @@ func findUsableInvitation(invited invitation.Invitation, signers string) (invita
 
 // createInvitationAtServers creates a secret at each server. The plane drops the owner's earlier invitation. At the depot,
 // the earlier ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
-func (s *installer) createInvitationAtServers(
+func (inst *installer) createInvitationAtServers(
 	ctx context.Context, signers string, used bool,
 ) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
@@ -149,7 +149,7 @@ func (s *installer) createInvitationAtServers(
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
-	if _, err := plane.InviteRecoveryOwner(ctx, cmp.Or(s.OwnerToInvite, s.plane.FirstOwner), false); err != nil {
+	if _, err := plane.InviteRecoveryOwner(ctx, cmp.Or(inst.OwnerToInvite, inst.plane.FirstOwner), false); err != nil {
 		return i, atDepot, err
 	}
 	if i.PlaneSecret, err = readOwnerInvite(); err != nil {

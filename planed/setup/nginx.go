@@ -56,14 +56,14 @@ func (l urlLayout) nginxConfigText() string {
 }
 
 // testNginxConfig lets nginx judge its configuration together with ours, and then restores the file.
-func (s *installer) testNginxConfig(ctx context.Context) error {
+func (inst *installer) testNginxConfig(ctx context.Context) error {
 	file := nginxConfigPath()
 	old, err := readFileOrEmpty(file)
 	if err != nil {
 		return err
 	}
 
-	if err := writeOrRemoveFile(file, s.newLayout.nginxConfigText()); err != nil {
+	if err := writeOrRemoveFile(file, inst.newLayout.nginxConfigText()); err != nil {
 		return err
 	}
 
@@ -94,8 +94,8 @@ func nginxHint(refusal string) string {
 }
 
 // stopUsingNginx frees the port that the servers no longer share.
-func (s *installer) stopUsingNginx(ctx context.Context) error {
-	if !s.oldLayout.sharesPort() || s.newLayout.sharesPort() || !exists(nginxConfigPath()) {
+func (inst *installer) stopUsingNginx(ctx context.Context) error {
+	if !inst.oldLayout.sharesPort() || inst.newLayout.sharesPort() || !exists(nginxConfigPath()) {
 		return nil
 	}
 	if err := writeNginxLimitsDropIn(ctx, ""); err != nil {
@@ -105,7 +105,7 @@ func (s *installer) stopUsingNginx(ctx context.Context) error {
 		return err
 	}
 
-	s.ReportStep("nginx", "removed %s", nginxConfigPath())
+	inst.ReportStep("nginx", "removed %s", nginxConfigPath())
 	if !nginxUnit.isActive(ctx) {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (s *installer) stopUsingNginx(ctx context.Context) error {
 		return err
 	}
 
-	return retryUntilStartTimeout(ctx, func() error { return tryListen(s.oldLayout.listenAddrs()[nginxUnit]) })
+	return retryUntilStartTimeout(ctx, func() error { return tryListen(inst.oldLayout.listenAddrs()[nginxUnit]) })
 }
 
 func writeNginxLimitsDropIn(ctx context.Context, text string) error {
@@ -135,11 +135,11 @@ func raiseNginxFileLimit(ctx context.Context) error {
 	return err
 }
 
-func (s *installer) startNginx(ctx context.Context) error {
-	if !s.newLayout.sharesPort() {
+func (inst *installer) startNginx(ctx context.Context) error {
+	if !inst.newLayout.sharesPort() {
 		return nil
 	}
-	if err := writeOrRemoveFile(nginxConfigPath(), s.newLayout.nginxConfigText()); err != nil {
+	if err := writeOrRemoveFile(nginxConfigPath(), inst.newLayout.nginxConfigText()); err != nil {
 		return err
 	}
 	if err := writeNginxLimitsDropIn(ctx, nginxLimits); err != nil {
@@ -149,7 +149,7 @@ func (s *installer) startNginx(ctx context.Context) error {
 	started, err := nginxUnit.enableAndStart(ctx)
 	if err == nil && !started {
 		if err := raiseNginxFileLimit(ctx); err != nil {
-			s.ReportStep("nginx", "keeps its current open file limit until you run systemctl restart nginx: %s", err)
+			inst.ReportStep("nginx", "keeps its current open file limit until you run systemctl restart nginx: %s", err)
 		}
 		err = nginxUnit.systemctl(ctx, "reload") // this keeps the open connections
 	}
@@ -157,12 +157,12 @@ func (s *installer) startNginx(ctx context.Context) error {
 		return err
 	}
 
-	local := "127.0.0.1:" + portOf(s.newLayout.planeURL)
+	local := "127.0.0.1:" + portOf(inst.newLayout.planeURL)
 	passes := func() error {
-		if err := checkServerPin(ctx, local, s.newLayout.planeURL, s.plane.CAPin); err != nil {
+		if err := checkServerPin(ctx, local, inst.newLayout.planeURL, inst.plane.CAPin); err != nil {
 			return err
 		}
-		return checkServerPin(ctx, local, s.newLayout.depotURL, s.depotPin)
+		return checkServerPin(ctx, local, inst.newLayout.depotURL, inst.depotPin)
 	}
 
 	if err := retryUntilStartTimeout(ctx, passes); err != nil {
@@ -173,6 +173,6 @@ func (s *installer) startNginx(ctx context.Context) error {
 		return nginxUnit.wrapFailure(err)
 	}
 
-	s.ReportStep("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.newLayout.planeURL), nginxConfigPath())
+	inst.ReportStep("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(inst.newLayout.planeURL), nginxConfigPath())
 	return nil
 }

@@ -27,16 +27,16 @@ const (
 )
 
 // checkNotifyPrerequisites comes before all changes.
-func (s *installer) checkNotifyPrerequisites(ctx context.Context) error {
-	if !s.Notify.isEnabled() && !s.Notify.TurnOff {
+func (inst *installer) checkNotifyPrerequisites(ctx context.Context) error {
+	if !inst.Notify.isEnabled() && !inst.Notify.TurnOff {
 		return nil
 	}
-	if _, err := exec.LookPath("curl"); err != nil && s.Notify.isEnabled() {
+	if _, err := exec.LookPath("curl"); err != nil && inst.Notify.isEnabled() {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "notifications require curl").WithHint("install the curl package, then run this command again")
 	}
 
 	options := planeOptions{commandLine: planeUnit.property(ctx, "ExecStart")}
-	if program := options.commandLineValue("notify"); program != "" && !s.Notify.isScoped() {
+	if program := options.commandLineValue("notify"); program != "" && !inst.Notify.isScoped() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the planed unit sets --notify %s, which would override these settings", program).
 			WithHint("remove that flag with systemctl edit planed, and run this command again")
 	}
@@ -45,33 +45,33 @@ func (s *installer) checkNotifyPrerequisites(ctx context.Context) error {
 }
 
 // configureNotifier replaces the settings only after they have delivered a test message.
-func (s *installer) configureNotifier(ctx context.Context) error {
-	if s.Notify.isScoped() {
-		return s.configureDestination(ctx)
+func (inst *installer) configureNotifier(ctx context.Context) error {
+	if inst.Notify.isScoped() {
+		return inst.configureDestination(ctx)
 	}
-	if s.Notify.TurnOff {
-		return s.removeNotifier(ctx)
+	if inst.Notify.TurnOff {
+		return inst.removeNotifier(ctx)
 	}
-	if !s.Notify.isEnabled() {
+	if !inst.Notify.isEnabled() {
 		return nil
 	}
 
-	account, err := s.ensurePlaneAccount(ctx)
+	account, err := inst.ensurePlaneAccount(ctx)
 	if err != nil {
 		return err
 	}
 
-	program, err := installNotifyScript(s.Notify.scriptName())
+	program, err := installNotifyScript(inst.Notify.scriptName())
 	if err != nil {
 		return err
 	}
 
-	if err := s.sendTestMessage(ctx, account, program); err != nil {
+	if err := inst.sendTestMessage(ctx, account, program); err != nil {
 		return errTestMessage(err)
 	}
 
-	s.ReportStep("notify", "sent a test message to %s", s.Notify.describeRecipient())
-	if err := s.saveNotifySettings(ctx, account, program); err != nil {
+	inst.ReportStep("notify", "sent a test message to %s", inst.Notify.describeRecipient())
+	if err := inst.saveNotifySettings(ctx, account, program); err != nil {
 		return err
 	}
 
@@ -80,9 +80,9 @@ func (s *installer) configureNotifier(ctx context.Context) error {
 }
 
 // saveNotifySettings stops the plane if its variables change.
-func (s *installer) saveNotifySettings(ctx context.Context, account *syscall.Credential, program string) error {
+func (inst *installer) saveNotifySettings(ctx context.Context, account *syscall.Credential, program string) error {
 	settings := "# Written by planed setup.\nPLANED_NOTIFY=" + program + "\n"
-	for _, variable := range s.Notify.scriptEnv(notifyNetrc) {
+	for _, variable := range inst.Notify.scriptEnv(notifyNetrc) {
 		settings += strings.Replace(variable, "=", "='", 1) + "'\n"
 	}
 
@@ -97,14 +97,14 @@ func (s *installer) saveNotifySettings(ctx context.Context, account *syscall.Cre
 
 	// A webhook that was set up without grouping may parse one event for each machine.
 	const grouped = "PLANED_NOTIFY_GROUP=true\n"
-	isKnownWebhook := strings.Contains(oldSettings, "NOTIFY_URL='"+s.Notify.Webhook.Reveal()+"'")
+	isKnownWebhook := strings.Contains(oldSettings, "NOTIFY_URL='"+inst.Notify.Webhook.Reveal()+"'")
 	staysUngrouped := isKnownWebhook && !strings.Contains(oldSettings, grouped)
-	if !s.Notify.Webhook.Empty() && !staysUngrouped {
+	if !inst.Notify.Webhook.Empty() && !staysUngrouped {
 		settings += grouped
 	}
 
-	s.backupIsOutdated = settings != oldSettings || s.Notify.netrcText() != oldNetrc
-	if err := s.writeOrRemoveNetrc(ctx, account, notifyNetrc); err != nil {
+	inst.backupIsOutdated = settings != oldSettings || inst.Notify.netrcText() != oldNetrc
+	if err := inst.writeOrRemoveNetrc(ctx, account, notifyNetrc); err != nil {
 		return err
 	}
 
@@ -120,11 +120,11 @@ func (s *installer) saveNotifySettings(ctx context.Context, account *syscall.Cre
 	return planeUnit.stopAndWriteIfChanged(ctx, notifyDropIn, notifyDropInText)
 }
 
-func (s *installer) writeOrRemoveNetrc(ctx context.Context, account *syscall.Credential, path string) error {
-	if s.Notify.SMTPPassword.Empty() {
+func (inst *installer) writeOrRemoveNetrc(ctx context.Context, account *syscall.Credential, path string) error {
+	if inst.Notify.SMTPPassword.Empty() {
 		return removeIfPresent(path)
 	}
-	return hostFile{Path: path, Mode: 0o400, FileOfPlaneAccount: true}.install(ctx, []byte(s.Notify.netrcText()), account)
+	return hostFile{Path: path, Mode: 0o400, FileOfPlaneAccount: true}.install(ctx, []byte(inst.Notify.netrcText()), account)
 }
 
 func removeIfPresent(path string) error {
@@ -134,8 +134,8 @@ func removeIfPresent(path string) error {
 	return durable.Remove(path)
 }
 
-func (s *installer) removeNotifier(ctx context.Context) error {
-	s.backupIsOutdated = exists(notifySettings)
+func (inst *installer) removeNotifier(ctx context.Context) error {
+	inst.backupIsOutdated = exists(notifySettings)
 	if err := planeUnit.stopAndWriteIfChanged(ctx, notifyDropIn, ""); err != nil {
 		return err
 	}
@@ -147,18 +147,18 @@ func (s *installer) removeNotifier(ctx context.Context) error {
 		return err
 	}
 
-	options, err := s.planeOptions(ctx)
+	options, err := inst.planeOptions(ctx)
 	if err != nil {
 		return err
 	}
 
 	switch program := options.get("notify"); {
 	case program != "":
-		s.ReportStep("notify", "the plane still runs %s, as set in your own options", program)
+		inst.ReportStep("notify", "the plane still runs %s, as set in your own options", program)
 	case options.get(destinationsOption) != "":
-		s.ReportStep("notify", "off, except for the destinations that were added with --for")
+		inst.ReportStep("notify", "off, except for the destinations that were added with --for")
 	default:
-		s.ReportStep("notify", "off")
+		inst.ReportStep("notify", "off")
 	}
 
 	return nil
@@ -174,7 +174,7 @@ func installNotifyScript(name string) (string, error) {
 }
 
 // sendTestMessage runs the program with the plane's account and variables, which can name a proxy.
-func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Credential, program string) error {
+func (inst *installer) sendTestMessage(ctx context.Context, account *syscall.Credential, program string) error {
 	const netrc = notifyNetrc + ".test"
 	options, err := readPlaneOptions(ctx, account)
 	if err != nil {
@@ -192,17 +192,17 @@ func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Creden
 		return strings.Contains(oldSettings, "\n"+name+"=")
 	})
 
-	if err := s.writeOrRemoveNetrc(ctx, account, netrc); err != nil {
+	if err := inst.writeOrRemoveNetrc(ctx, account, netrc); err != nil {
 		return err
 	}
 	defer os.Remove(netrc)
 
-	doc := wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyTest, NoticedAt: wire.Time{Time: time.Now()}, PlaneURL: s.plane.URL,
-		Summary: s.testSummary()}
-	return runTestMessage(ctx, account, []string{program}, slices.Concat(kept, s.Notify.scriptEnv(netrc)), doc, doc.Summary)
+	doc := wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyTest, NoticedAt: wire.Time{Time: time.Now()}, PlaneURL: inst.plane.URL,
+		Summary: inst.testSummary()}
+	return runTestMessage(ctx, account, []string{program}, slices.Concat(kept, inst.Notify.scriptEnv(netrc)), doc, doc.Summary)
 }
 
-func (s *installer) testSummary() string { return "this is a test message from " + s.plane.URL }
+func (inst *installer) testSummary() string { return "this is a test message from " + inst.plane.URL }
 
 func errTestMessage(err error) error {
 	return fault.Of(fmt.Errorf("cannot send the test message: %w", err)).

@@ -121,8 +121,8 @@ func (o planeOptions) referencedFiles() (paths []string) {
 }
 
 // ensureAuditSink gives the plane an audit file, unless a person has chosen where the log goes.
-func (s *installer) ensureAuditSink(ctx context.Context) error {
-	options, err := s.planeOptions(ctx)
+func (inst *installer) ensureAuditSink(ctx context.Context) error {
+	options, err := inst.planeOptions(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -139,12 +139,12 @@ func (s *installer) ensureAuditSink(ctx context.Context) error {
 		return err
 	}
 
-	s.ReportStep("audit", "the plane copies its audit log to %s", auditFile)
+	inst.ReportStep("audit", "the plane copies its audit log to %s", auditFile)
 	return nil
 }
 
-func (s *installer) planeOptions(ctx context.Context) (planeOptions, error) {
-	account, err := s.ensurePlaneAccount(ctx)
+func (inst *installer) planeOptions(ctx context.Context) (planeOptions, error) {
+	account, err := inst.ensurePlaneAccount(ctx)
 	if err != nil {
 		return planeOptions{}, err
 	}

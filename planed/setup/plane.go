@@ -59,20 +59,20 @@ func hasAnyoneLoggedIn(ctx context.Context) (bool, error) {
 }
 
 // checkURLChangeAllowed lets a person correct the URL for as long as nobody has used it.
-func (s *installer) checkURLChangeAllowed(ctx context.Context) error {
-	if s.oldLayout.planeURL == "" || s.oldLayout.planeURL == s.newLayout.planeURL {
+func (inst *installer) checkURLChangeAllowed(ctx context.Context) error {
+	if inst.oldLayout.planeURL == "" || inst.oldLayout.planeURL == inst.newLayout.planeURL {
 		return nil
 	}
 	used, err := hasAnyoneLoggedIn(ctx)
 	if err != nil || !used {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "this host already has an active plane at %s", s.oldLayout.planeURL).
-		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(s.oldLayout.planeURL))
+	return fault.New(fault.Refused, wire.CodeConflict, "this host already has an active plane at %s", inst.oldLayout.planeURL).
+		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(inst.oldLayout.planeURL))
 }
 
 // ensurePlaneAccount returns the account of the plane's unit. It creates the account if no package has done so.
-func (s *installer) ensurePlaneAccount(ctx context.Context) (*syscall.Credential, error) {
+func (inst *installer) ensurePlaneAccount(ctx context.Context) (*syscall.Credential, error) {
 	name := planeUnit.property(ctx, "User")
 	if name == "" {
 		return nil, errors.New("the planed unit does not specify an account")
@@ -83,14 +83,14 @@ func (s *installer) ensurePlaneAccount(ctx context.Context) (*syscall.Credential
 		if _, err := runProgram(ctx, "useradd", "--system", "--user-group", "--home-dir", PlaneDir, "--shell", "/usr/sbin/nologin", name); err != nil {
 			return nil, err
 		}
-		s.ReportStep("plane", "created the account %s", name)
+		inst.ReportStep("plane", "created the account %s", name)
 		account, err = user.Lookup(name)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	if name == "fleet" && account.HomeDir != PlaneDir && s.oldLayout.planeURL == "" {
+	if name == "fleet" && account.HomeDir != PlaneDir && inst.oldLayout.planeURL == "" {
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
 			"cannot give the fleet account access to the plane's keys: the account is used for something else").
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
@@ -126,8 +126,8 @@ func groupsOf(ctx context.Context, account *user.User) (groups []uint32) {
 }
 
 // makePlaneDir returns the plane's account, which then owns the data directory.
-func (s *installer) makePlaneDir(ctx context.Context) (*syscall.Credential, error) {
-	account, err := s.ensurePlaneAccount(ctx)
+func (inst *installer) makePlaneDir(ctx context.Context) (*syscall.Credential, error) {
+	account, err := inst.ensurePlaneAccount(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -138,44 +138,44 @@ func (s *installer) makePlaneDir(ctx context.Context) (*syscall.Credential, erro
 }
 
 // createPlane runs planed init under the plane's account, so that an interruption leaves no file of root.
-func (s *installer) createPlane(ctx context.Context) error {
-	if s.oldLayout.planeURL != "" {
+func (inst *installer) createPlane(ctx context.Context) error {
+	if inst.oldLayout.planeURL != "" {
 		return nil
 	}
 
-	account, err := s.makePlaneDir(ctx)
+	account, err := inst.makePlaneDir(ctx)
 	if err != nil {
 		return err
 	}
 
 	self := "/proc/self/exe" // the account may have no access to the program's directory
-	if s.sourceProgramByUnit[planeUnit] != "" {
+	if inst.sourceProgramByUnit[planeUnit] != "" {
 		self = planeUnit.localProgramPath()
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programTimeout) // an interrupt must not leave half a plane
 	defer cancel()
 
-	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.newLayout.planeURL, "--owner", cmp.Or(s.OwnerToInvite, s.DefaultOwner))
+	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", inst.newLayout.planeURL, "--owner", cmp.Or(inst.OwnerToInvite, inst.DefaultOwner))
 	if _, err := commandOutput(cmd); err != nil {
 		return fmt.Errorf("cannot create the plane: %w", err)
 	}
 
-	if s.plane, err = datadir.LoadPlaneConfig(PlaneDir); err != nil {
+	if inst.plane, err = datadir.LoadPlaneConfig(PlaneDir); err != nil {
 		return err
 	}
 
-	s.ReportStep("plane", "created in %s", PlaneDir)
+	inst.ReportStep("plane", "created in %s", PlaneDir)
 	return nil
 }
 
-func (s *installer) startPlane(ctx context.Context) error {
+func (inst *installer) startPlane(ctx context.Context) error {
 	dropIn := ""
-	if s.newLayout.sharesPort() {
+	if inst.newLayout.sharesPort() {
 		dropIn = behindNginxDropInText
 	}
 
-	if err := s.changeUnusedPlaneURL(ctx); err != nil {
+	if err := inst.changeUnusedPlaneURL(ctx); err != nil {
 		return err
 	}
 	if err := planeUnit.stopAndWriteIfChanged(ctx, planeDropIn, dropIn); err != nil {
@@ -187,14 +187,14 @@ func (s *installer) startPlane(ctx context.Context) error {
 		return err
 	}
 
-	s.ReportStep("plane", "%s at %s, as the service planed with the account %s",
-		describeStarted(started), s.newLayout.planeURL, planeUnit.property(ctx, "User"))
+	inst.ReportStep("plane", "%s at %s, as the service planed with the account %s",
+		describeStarted(started), inst.newLayout.planeURL, planeUnit.property(ctx, "User"))
 	return nil
 }
 
 // changeUnusedPlaneURL gives an unused plane the wanted URL.
-func (s *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
-	if s.plane.URL == s.newLayout.planeURL {
+func (inst *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
+	if inst.plane.URL == inst.newLayout.planeURL {
 		return nil
 	}
 	if err := planeUnit.systemctl(ctx, "stop"); err != nil {
@@ -202,9 +202,9 @@ func (s *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
 	}
 
 	restoreOwner := datadir.PrepareChownOfNewFiles(PlaneDir)
-	s.plane, err = datadir.UpdatePlaneConfig(PlaneDir, func(p *datadir.PlaneConfig) {
-		p.URL = s.newLayout.planeURL
-		p.TrustDomain = ca.TrustDomain(s.newLayout.planeURL)
+	inst.plane, err = datadir.UpdatePlaneConfig(PlaneDir, func(p *datadir.PlaneConfig) {
+		p.URL = inst.newLayout.planeURL
+		p.TrustDomain = ca.TrustDomain(inst.newLayout.planeURL)
 	})
 
 	if ownerErr := restoreOwner(); err == nil {
@@ -214,7 +214,7 @@ func (s *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
 		return err
 	}
 
-	s.ReportStep("plane", "no longer at %s, where no user had logged in", s.oldLayout.planeURL)
+	inst.ReportStep("plane", "no longer at %s, where no user had logged in", inst.oldLayout.planeURL)
 	return nil
 }
 

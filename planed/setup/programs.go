@@ -56,9 +56,9 @@ func (u unit) sourceProgramPath() (string, error) {
 }
 
 // installPrograms installs or upgrades the services that no package has brought.
-func (s *installer) installPrograms(ctx context.Context) error {
+func (inst *installer) installPrograms(ctx context.Context) error {
 	for _, u := range []unit{planeUnit, depotUnit} {
-		source := s.sourceProgramByUnit[u]
+		source := inst.sourceProgramByUnit[u]
 		if source == "" {
 			continue
 		}
@@ -71,7 +71,7 @@ func (s *installer) installPrograms(ctx context.Context) error {
 			return fmt.Errorf("cannot install the service %s: %w", u, err)
 		}
 		if copied && !isRootOwnedInUsrBin(source) {
-			s.ReportStep("program", "copied %s to %s; to upgrade it, install the package or run the new version's setup", source, localBinDir)
+			inst.ReportStep("program", "copied %s to %s; to upgrade it, install the package or run the new version's setup", source, localBinDir)
 		}
 	}
 

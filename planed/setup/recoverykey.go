@@ -59,38 +59,38 @@ func readRecoveryKey(path string) (key recoverykey.Key, err error) {
 	return key, nil
 }
 
-func (s *installer) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists(recipientFile) }
+func (inst *installer) needsRecoveryKey() bool { return inst.NewRecoveryKey || !exists(recipientFile) }
 
 // leftoverRecoveryKey returns the key that an interrupted first run has written.
-func (s *installer) leftoverRecoveryKey() (key recoverykey.Key, found bool) {
-	info, err := os.Lstat(s.RecoveryKeyPath)
+func (inst *installer) leftoverRecoveryKey() (key recoverykey.Key, found bool) {
+	info, err := os.Lstat(inst.RecoveryKeyPath)
 	if err != nil {
 		return key, false
 	}
-	trustedOwner := ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteFileOwnerUID
-	if !trustedOwner || s.NewRecoveryKey || info.Mode() != 0o600 {
+	trustedOwner := ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == inst.InviteFileOwnerUID
+	if !trustedOwner || inst.NewRecoveryKey || info.Mode() != 0o600 {
 		return key, false
 	}
-	key, err = readRecoveryKey(s.RecoveryKeyPath)
-	return key, err == nil && key.PlaneCAPin != "" && key.PlaneCAPin == s.plane.CAPin
+	key, err = readRecoveryKey(inst.RecoveryKeyPath)
+	return key, err == nil && key.PlaneCAPin != "" && key.PlaneCAPin == inst.plane.CAPin
 }
 
-func (s *installer) checkRecoveryKeyPath(context.Context) error {
-	if _, found := s.leftoverRecoveryKey(); found || !s.needsRecoveryKey() {
+func (inst *installer) checkRecoveryKeyPath(context.Context) error {
+	if _, found := inst.leftoverRecoveryKey(); found || !inst.needsRecoveryKey() {
 		return nil
 	}
 
 	const hint = "choose another file with --recovery-key"
-	dir, err := filepath.EvalSymlinks(filepath.Dir(s.RecoveryKeyPath))
+	dir, err := filepath.EvalSymlinks(filepath.Dir(inst.RecoveryKeyPath))
 	if err != nil {
 		return fmt.Errorf("cannot write the recovery key: %w", err)
 	}
-	if strings.HasPrefix(dir+"/", PlaneDir+"/") || dir == BackupDir || s.RecoveryKeyPath == s.InviteFile {
+	if strings.HasPrefix(dir+"/", PlaneDir+"/") || dir == BackupDir || inst.RecoveryKeyPath == inst.InviteFile {
 		return fault.Usagef("the recovery key must be stored in its own file, outside %s and %s", PlaneDir, BackupDir).WithHint(hint)
 	}
 
-	if _, err := os.Lstat(s.RecoveryKeyPath); err == nil {
-		return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, and earlier backups may need it", s.RecoveryKeyPath).
+	if _, err := os.Lstat(inst.RecoveryKeyPath); err == nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, and earlier backups may need it", inst.RecoveryKeyPath).
 			WithHint("%s\nto restore a server from a backup, add --restore with the backup file", hint)
 	}
 
@@ -98,27 +98,27 @@ func (s *installer) checkRecoveryKeyPath(context.Context) error {
 }
 
 // writeRecoveryKey writes the private key first, so that no backup is for a key that nobody has.
-func (s *installer) writeRecoveryKey() (err error) {
-	key, found := s.leftoverRecoveryKey()
+func (inst *installer) writeRecoveryKey() (err error) {
+	key, found := inst.leftoverRecoveryKey()
 	if !found {
-		if key, err = recoverykey.New(s.plane.CAPin); err != nil {
+		if key, err = recoverykey.New(inst.plane.CAPin); err != nil {
 			return err
 		}
-		if err := durable.WriteNewFile(s.RecoveryKeyPath, []byte(key.FileContent().Reveal()+"\n"), 0o600); err != nil {
+		if err := durable.WriteNewFile(inst.RecoveryKeyPath, []byte(key.FileContent().Reveal()+"\n"), 0o600); err != nil {
 			return fmt.Errorf("cannot write the recovery key: %w", err)
 		}
 	}
 
-	if err := os.Lchown(s.RecoveryKeyPath, s.InviteFileOwnerUID, -1); err != nil {
+	if err := os.Lchown(inst.RecoveryKeyPath, inst.InviteFileOwnerUID, -1); err != nil {
 		return err
 	}
 	if err := saveRecipient(key); err != nil {
 		return err
 	}
 
-	s.ReportStep("backup", "wrote the recovery key %s", s.RecoveryKeyPath)
-	if s.NewRecoveryKey {
-		s.ReportStep("backup", "earlier backups can still be decrypted, but only with the previous key")
+	inst.ReportStep("backup", "wrote the recovery key %s", inst.RecoveryKeyPath)
+	if inst.NewRecoveryKey {
+		inst.ReportStep("backup", "earlier backups can still be decrypted, but only with the previous key")
 	}
 
 	return nil

@@ -24,26 +24,26 @@ func errOnReplica(what, command string) error {
 
 // setUpReplica is Run for a joined replica. A depot here would be a second, empty one under the team's URL. Invitations
 // and backups include the depot, so they stay on its host too.
-func (s *installer) setUpReplica(ctx context.Context) (*Result, error) {
+func (inst *installer) setUpReplica(ctx context.Context) (*Result, error) {
 	switch {
-	case s.NewInvitation:
+	case inst.NewInvitation:
 		return nil, errOnReplica("write an invitation", "sudo planed setup --new-invitation")
-	case s.NewRecoveryKey:
+	case inst.NewRecoveryKey:
 		return nil, errOnReplica("write a recovery key", "sudo planed setup --new-recovery-key")
 	}
 
-	if err := runSteps(ctx, s.checkNoUnfinishedRestore, s.loadOldAndNewLayout); err != nil {
+	if err := runSteps(ctx, inst.checkNoUnfinishedRestore, inst.loadOldAndNewLayout); err != nil {
 		return nil, err
 	}
-	s.newLayout.depotURL = ""
+	inst.newLayout.depotURL = ""
 
-	err := runSteps(ctx, s.checkUnits, s.checkURLChangeAllowed, s.checkPorts, s.checkNotifyPrerequisites, CheckDatabase,
-		s.withRollback(s.installPrograms, s.ensureAuditSink, s.startPlane),
-		s.withRollback(s.configureNotifier))
+	err := runSteps(ctx, inst.checkUnits, inst.checkURLChangeAllowed, inst.checkPorts, inst.checkNotifyPrerequisites, CheckDatabase,
+		inst.withRollback(inst.installPrograms, inst.ensureAuditSink, inst.startPlane),
+		inst.withRollback(inst.configureNotifier))
 	if err != nil {
 		return nil, err
 	}
 
-	s.ReportStep("replica", "this host runs no depot and makes no backups; to start a separate, empty depot here, pass --depot-url")
-	return &Result{Plane: s.plane, PublicPorts: []string{portOf(s.newLayout.planeURL)}}, ctx.Err()
+	inst.ReportStep("replica", "this host runs no depot and makes no backups; to start a separate, empty depot here, pass --depot-url")
+	return &Result{Plane: inst.plane, PublicPorts: []string{portOf(inst.newLayout.planeURL)}}, ctx.Err()
 }

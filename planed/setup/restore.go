@@ -240,7 +240,7 @@ func (r *restoration) checkNoPostgresOption(ctx context.Context) error {
 				"then start the server with: sudo planed setup", PlaneDir, command.Quote(file))
 }
 
-func (s *installer) checkNoUnfinishedRestore(context.Context) error {
+func (inst *installer) checkNoUnfinishedRestore(context.Context) error {
 	again, err := readFileOrEmpty(restoringFile)
 	if err != nil || again == "" {
 		return err

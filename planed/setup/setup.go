@@ -132,17 +132,17 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	return nil
 }
 
-func (s *installer) probeAndBuildResult(ctx context.Context) *Result {
-	result := &Result{Plane: s.plane, PublicPorts: slices.Compact([]string{portOf(s.newLayout.planeURL), portOf(s.newLayout.depotURL)})}
-	s.probeURLs(ctx, result)
+func (inst *installer) probeAndBuildResult(ctx context.Context) *Result {
+	result := &Result{Plane: inst.plane, PublicPorts: slices.Compact([]string{portOf(inst.newLayout.planeURL), portOf(inst.newLayout.depotURL)})}
+	inst.probeURLs(ctx, result)
 	if exists(rootKeyFile) {
 		result.RootKeyPath = rootKeyFile
 	}
-	if exists(s.RecoveryKeyPath) {
-		result.RecoveryKeyPath = s.RecoveryKeyPath
+	if exists(inst.RecoveryKeyPath) {
+		result.RecoveryKeyPath = inst.RecoveryKeyPath
 	}
 	// scp also needs brackets around an IPv6 address.
-	result.LatestBackupSCPPath = net.JoinHostPort(hostOf(s.newLayout.planeURL), filepath.Join(BackupDir, backup.LatestLink))
+	result.LatestBackupSCPPath = net.JoinHostPort(hostOf(inst.newLayout.planeURL), filepath.Join(BackupDir, backup.LatestLink))
 	return result
 }
 
@@ -183,8 +183,8 @@ func sudoCommandLine() string {
 	return command.Quote(slices.Concat([]string{"sudo", cmp.Or(self, "planed")}, os.Args[1:])...)
 }
 
-func (s *installer) loadOldAndNewLayout(context.Context) (err error) {
-	if s.plane, err = datadir.LoadPlaneConfig(PlaneDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (inst *installer) loadOldAndNewLayout(context.Context) (err error) {
+	if inst.plane, err = datadir.LoadPlaneConfig(PlaneDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
@@ -193,19 +193,19 @@ func (s *installer) loadOldAndNewLayout(context.Context) (err error) {
 		return err
 	}
 
-	s.oldLayout.planeURL = s.plane.URL
-	s.URL = cmp.Or(s.URL, s.plane.URL)
-	s.oldLayout.depotURL, _ = wire.NormalizePlaneURL(envFileValue(settings, "URL")) // a depot without a valid URL gets one
-	s.newLayout, err = wantedLayout(s.Options, s.oldLayout)
+	inst.oldLayout.planeURL = inst.plane.URL
+	inst.URL = cmp.Or(inst.URL, inst.plane.URL)
+	inst.oldLayout.depotURL, _ = wire.NormalizePlaneURL(envFileValue(settings, "URL")) // a depot without a valid URL gets one
+	inst.newLayout, err = wantedLayout(inst.Options, inst.oldLayout)
 	return err
 }
 
-func (s *installer) checkUnits(ctx context.Context) error {
+func (inst *installer) checkUnits(ctx context.Context) error {
 	if err := reloadUnits(ctx); err != nil {
 		return err
 	}
 
-	for _, u := range slices.Sorted(maps.Keys(s.newLayout.listenAddrs())) {
+	for _, u := range slices.Sorted(maps.Keys(inst.newLayout.listenAddrs())) {
 		state := u.property(ctx, "LoadState")
 		hint := "systemctl status " + string(u)
 		switch {
@@ -214,7 +214,7 @@ func (s *installer) checkUnits(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			s.sourceProgramByUnit[u] = source
+			inst.sourceProgramByUnit[u] = source
 			continue
 		case state == "loaded":
 			continue
@@ -227,20 +227,20 @@ func (s *installer) checkUnits(ctx context.Context) error {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "cannot use the service %s: its unit is %s", u, state).WithHint("%s", hint)
 	}
 
-	if s.newLayout.sharesPort() {
-		return s.testNginxConfig(ctx)
+	if inst.newLayout.sharesPort() {
+		return inst.testNginxConfig(ctx)
 	}
 
 	return nil
 }
 
 // ownListenAddrs returns where our services listen now. A run that was interrupted can have moved only some of them.
-func (s *installer) ownListenAddrs(ctx context.Context) map[string]bool {
-	listeners := s.oldLayout.listenAddrs()
+func (inst *installer) ownListenAddrs(ctx context.Context) map[string]bool {
+	listeners := inst.oldLayout.listenAddrs()
 	if exists(planeDropIn) {
 		listeners[planeUnit] = innerPlaneAddr
-	} else if s.oldLayout.planeURL != "" {
-		listeners[planeUnit] = ":" + portOf(s.oldLayout.planeURL)
+	} else if inst.oldLayout.planeURL != "" {
+		listeners[planeUnit] = ":" + portOf(inst.oldLayout.planeURL)
 	}
 
 	if !exists(nginxConfigPath()) {
@@ -263,9 +263,9 @@ func (s *installer) ownListenAddrs(ctx context.Context) map[string]bool {
 }
 
 // checkPorts accepts a port that is in use only if one of our services has it.
-func (s *installer) checkPorts(ctx context.Context) error {
-	ours := s.ownListenAddrs(ctx)
-	listeners := s.newLayout.listenAddrs()
+func (inst *installer) checkPorts(ctx context.Context) error {
+	ours := inst.ownListenAddrs(ctx)
+	listeners := inst.newLayout.listenAddrs()
 	for _, u := range slices.Sorted(maps.Keys(listeners)) {
 		err := tryListen(listeners[u])
 		if err == nil || ours[listeners[u]] {
@@ -275,10 +275,10 @@ func (s *installer) checkPorts(ctx context.Context) error {
 		_, port, _ := net.SplitHostPort(listeners[u])
 		hint := fmt.Sprintf("to see which program is using the port, run: ss -ltnp 'sport = :%s'\nstop that program", port)
 		switch {
-		case s.isRestore: // the machines would not find another port
-		case u == depotUnit && !s.newLayout.sharesPort():
+		case inst.isRestore: // the machines would not find another port
+		case u == depotUnit && !inst.newLayout.sharesPort():
 			hint += ", or choose another port in --depot-url"
-		case u == nginxUnit || !s.newLayout.sharesPort():
+		case u == nginxUnit || !inst.newLayout.sharesPort():
 			hint += ", or choose another port in --url"
 		}
 
@@ -289,25 +289,25 @@ func (s *installer) checkPorts(ctx context.Context) error {
 }
 
 // probeURLs connects as a machine would. A failure is no error, because a host cannot always reach its own public address.
-func (s *installer) probeURLs(ctx context.Context, result *Result) {
+func (inst *installer) probeURLs(ctx context.Context, result *Result) {
 	try := func(url, port, pin string, moreProtocols ...string) error {
 		if err := checkServerPin(ctx, net.JoinHostPort(hostOf(url), port), url, pin, moreProtocols...); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("cannot reach %s from this host: %w", url, err)
 		}
 		return nil
 	}
-	plane, depot := s.newLayout.planeURL, s.newLayout.depotURL
+	plane, depot := inst.newLayout.planeURL, inst.newLayout.depotURL
 
-	if err := try(plane, portOf(plane), s.plane.CAPin); err != nil {
+	if err := try(plane, portOf(plane), inst.plane.CAPin); err != nil {
 		result.UnreachableURLErrors = append(result.UnreachableURLErrors, err)
 	}
 
-	err := try(depot, portOf(depot), s.depotPin)
-	mayFallBack := portOf(plane) == "443" && !s.newLayout.sharesPort() && len(result.UnreachableURLErrors) == 0
+	err := try(depot, portOf(depot), inst.depotPin)
+	mayFallBack := portOf(plane) == "443" && !inst.newLayout.sharesPort() && len(result.UnreachableURLErrors) == 0
 	switch {
 	case err == nil:
-	case mayFallBack && try(depot, "443", s.depotPin, alpn.Depot) == nil:
-		s.ReportStep("depot", "reachable on port 443; only older agents and workstations need port %s, which is blocked", portOf(depot))
+	case mayFallBack && try(depot, "443", inst.depotPin, alpn.Depot) == nil:
+		inst.ReportStep("depot", "reachable on port 443; only older agents and workstations need port %s, which is blocked", portOf(depot))
 		result.PublicPorts = []string{"443"}
 	default:
 		result.UnreachableURLErrors = append(result.UnreachableURLErrors, err)

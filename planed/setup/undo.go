@@ -30,9 +30,9 @@ func previousVersionPath(path string) string {
 
 // withRollback returns a step that runs the given steps. After a failure or an interrupt on a working server, it puts the services
 // back as they were, because machines cannot check in while the plane is between two layouts.
-func (s *installer) withRollback(steps ...func(context.Context) error) func(context.Context) error {
+func (inst *installer) withRollback(steps ...func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		servesMachines := s.plane.URL == s.newLayout.planeURL && planeUnit.isActive(ctx)
+		servesMachines := inst.plane.URL == inst.newLayout.planeURL && planeUnit.isActive(ctx)
 		if !servesMachines {
 			return runSteps(ctx, steps...)
 		}
@@ -54,7 +54,7 @@ func (s *installer) withRollback(steps ...func(context.Context) error) func(cont
 				WithHint("%s", fault.Of(err).Hint)
 		}
 		if changed {
-			s.ReportStep("undo", "restored the previous settings; the plane is running at %s", s.newLayout.planeURL)
+			inst.ReportStep("undo", "restored the previous settings; the plane is running at %s", inst.newLayout.planeURL)
 		}
 
 		return failure
