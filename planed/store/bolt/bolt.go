@@ -192,12 +192,14 @@ func Open(path string, opts Options) (*Store, error) {
 		return nil, err
 	}
 
-	if at, err := s.BackupAt(); err != nil || (!at.IsZero() && !opts.AllowBackup) {
+	backupAt, err := s.BackupAt()
+	if err != nil {
 		db.Close()
-		if err == nil {
-			err = &BackupFileError{path, at}
-		}
 		return nil, err
+	}
+	if !backupAt.IsZero() && !opts.AllowBackup {
+		db.Close()
+		return nil, &BackupFileError{path, backupAt}
 	}
 
 	if err := s.load(rows); err != nil {

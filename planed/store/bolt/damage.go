@@ -65,7 +65,8 @@ func (c *pageCheck) validateOpenDB(db *bbolt.DB) error {
 	}
 
 	c.file, c.size, c.pageSize = f, uint64(st.Size()), uint64(db.Info().PageSize)
-	if c.run(); c.problem != "" {
+	c.run()
+	if c.problem != "" {
 		return &store.DamagedError{Path: db.Path(), Problem: c.problem}
 	}
 

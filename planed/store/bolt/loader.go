@@ -51,7 +51,8 @@ func (l *loader) validateAndLoad() (err error) {
 
 	b := <-empty
 	pass := pageCheck{inFileOrder: !s.opts.SkipLoadingMachines, onRecord: func(bucket string, key, value []byte) {
-		if s.auditTimes.recordFromBucket(bucket, value); bucket != string(bucketMachine) {
+		s.auditTimes.recordFromBucket(bucket, value)
+		if bucket != string(bucketMachine) {
 			return
 		}
 		b.data = append(b.data, value...)

@@ -44,7 +44,8 @@ func (c *pageCheck) readPostponed() {
 	var t bucketWalk
 	for i, p := range c.postponed {
 		t = bucketWalk{bucketName: p.bucket.bucketName, lastKey: t.lastKey[:0], lowerBound: append(t.lowerBound[:0], p.lowerBound...)}
-		if c.walk(&t, p.id, p.bucket.leafDepth); p.upperBound != nil && bytes.Compare(t.lastKey, p.upperBound) >= 0 {
+		c.walk(&t, p.id, p.bucket.leafDepth)
+		if p.upperBound != nil && bytes.Compare(t.lastKey, p.upperBound) >= 0 {
 			c.reportUnreadable(&t, fmt.Sprintf("page %d", p.id))
 		}
 		c.postponed[i] = nil
