@@ -56,7 +56,8 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 			return
 		}
 		x.blockBySlot[slot] = nil
-		if b.remove(i); len(b.entries) == 0 {
+		b.remove(i)
+		if len(b.entries) == 0 {
 			x.blocks = slices.DeleteFunc(x.blocks, func(other *block) bool { return other == b })
 		}
 	}

@@ -70,7 +70,8 @@ func (x *Index) searchNextBlocks(s *search, after wire.MachineSortKey) (last wir
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 
-	if s.resolveTerms(&x.terms); slices.Contains(s.requiredTerms, 0) {
+	s.resolveTerms(&x.terms)
+	if slices.Contains(s.requiredTerms, 0) {
 		return last, false
 	}
 

@@ -82,7 +82,8 @@ func (d *termDictionary) release(terms []termID) {
 		if m.refCount--; m.refCount > 0 {
 			continue
 		}
-		if delete(d.termByPair[m.key], m.value); len(d.termByPair[m.key]) == 0 {
+		delete(d.termByPair[m.key], m.value)
+		if len(d.termByPair[m.key]) == 0 {
 			delete(d.termByPair, m.key)
 		}
 		*m, d.freeTerms = termPair{}, append(d.freeTerms, t)
