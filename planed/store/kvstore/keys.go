@@ -130,7 +130,8 @@ func (t *tx) recordRemovedKey(c store.PersonChange) error {
 		if r.Person != c.PersonName {
 			return nil
 		}
-		if count++; since.IsZero() || r.RemovedAt.Before(since) {
+		count++
+		if since.IsZero() || r.RemovedAt.Before(since) {
 			oldest, since = k, r.RemovedAt
 		}
 		return nil

@@ -50,7 +50,8 @@ func (s *Core) endOrdersOfMachines(t *tx, machines []string, is func(order.Queue
 	t.PrefetchKeys(Orders, keys)
 	for _, machine := range slices.Compact(slices.Clone(machines)) {
 		n, err := s.endMachineOrdersWhere(t, machine, is, end)
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return total, err
 		}
 	}
@@ -115,7 +116,8 @@ func (s *Core) endMatchingOrders(ctx context.Context, selects func(Reader) func(
 	machines, err := viewWithResult(ctx, s, func(t Reader) ([]string, error) { return machinesWithOpenOrders(t, selects(t)) })
 	for group := range slices.Chunk(machines, cleanupGroupSize) {
 		n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return s.endOrdersOfMachines(t, group, selects(t), end) })
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return total, err
 		}
 	}
