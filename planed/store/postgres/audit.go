@@ -44,7 +44,8 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 		sql += fmt.Sprintf(" AND (subject = %s OR actor = %[1]s)", q.textParam("machine:"+f.Machine))
 	}
 
-	if sql += " ORDER BY seq"; f.Limit > 0 {
+	sql += " ORDER BY seq"
+	if f.Limit > 0 {
 		sql += " LIMIT " + q.intParam(int64(f.Limit))
 	}
 
@@ -95,7 +96,8 @@ const pruneGroup = 2000
 // oldest first. The log is valid after each group.
 func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
 	first, err := kvstore.RunWithResult(ctx, s.submitUpdate, func(t *tx) (first uint64, err error) {
-		if t.query(`SELECT coalesce(min(seq), 1) FROM audit`, nil, args{&first}, nil); p.Through.Seq < first {
+		t.query(`SELECT coalesce(min(seq), 1) FROM audit`, nil, args{&first}, nil)
+		if p.Through.Seq < first {
 			return first, nil
 		}
 		event, err := kvstore.AuditPruneEvent(p, first, t.readAuditEntry(p.Through.Seq))

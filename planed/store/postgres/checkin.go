@@ -75,7 +75,8 @@ func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) err
 			return err
 		})
 
-		if s.status.recordAttempt(&s.status.hotUpdateResult, err); err != nil {
+		s.status.recordAttempt(&s.status.hotUpdateResult, err)
+		if err != nil {
 			return err
 		}
 

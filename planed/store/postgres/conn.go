@@ -203,7 +203,8 @@ func (t *tx) queueTimeouts() {
 // queuePlaneCheck queues the guard statements that run before any other statement. They fail if this planed is not allowed
 // to use the database.
 func (t *tx) queuePlaneCheck() {
-	if t.queueTimeouts(); t.mode.skipPlaneCheck {
+	t.queueTimeouts()
+	if t.mode.skipPlaneCheck {
 		return
 	}
 

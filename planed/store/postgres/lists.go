@@ -29,91 +29,91 @@ type selectionSQLBuilder struct {
 }
 
 // intParam and textParam add an argument and return its placeholder.
-func (ss *selectionSQLBuilder) intParam(n int64) string   { return ss.addParam(n, "bigint") }
-func (ss *selectionSQLBuilder) textParam(s string) string { return ss.addParam([]byte(s), "bytea") }
+func (b *selectionSQLBuilder) intParam(n int64) string   { return b.addParam(n, "bigint") }
+func (b *selectionSQLBuilder) textParam(s string) string { return b.addParam([]byte(s), "bytea") }
 
-func (ss *selectionSQLBuilder) addParam(v any, kind string) string {
-	ss.params = append(ss.params, v)
-	return fmt.Sprintf("$%d::%s", len(ss.params), kind)
+func (b *selectionSQLBuilder) addParam(v any, kind string) string {
+	b.params = append(b.params, v)
+	return fmt.Sprintf("$%d::%s", len(b.params), kind)
 }
 
-func (ss *selectionSQLBuilder) hasPrefixSQL(column, prefix string) string {
-	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, ss.textParam(prefix), ss.textParam(string(prefixEnd([]byte(prefix)))))
+func (b *selectionSQLBuilder) hasPrefixSQL(column, prefix string) string {
+	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, b.textParam(prefix), b.textParam(string(prefixEnd([]byte(prefix)))))
 }
 
 // encodedStateSQL returns an SQL expression that computes a machine's encoded state (see presences). The expression must
 // give the same presence as machine.Policy.Presence.
-func (ss *selectionSQLBuilder) encodedStateSQL() string {
+func (b *selectionSQLBuilder) encodedStateSQL() string {
 	const presence = "CASE WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END"
-	common := ss.presenceCutoffs(ss.Policy)
+	common := b.presenceCutoffs(b.Policy)
 	var byMinutes [len(common)][]int64
 	for own := machine.OwnInterval(1); own <= machine.MaxOwnInterval; own++ {
-		for i, cutoff := range ss.presenceCutoffs(ss.Policy.WithOwnInterval(own)) {
+		for i, cutoff := range b.presenceCutoffs(b.Policy.WithOwnInterval(own)) {
 			byMinutes[i] = append(byMinutes[i], cutoff)
 		}
 	}
 
 	own := func(i int) string {
-		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", ss.addParam(byMinutes[i], "bigint[]"), kvstore.SummaryIntervalOffset)
+		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", b.addParam(byMinutes[i], "bigint[]"), kvstore.SummaryIntervalOffset)
 	}
 	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", kvstore.SummaryIntervalOffset,
 		fmt.Sprintf(presence, own(0), own(1), own(2)),
-		fmt.Sprintf(presence, ss.intParam(common[0]), ss.intParam(common[1]), ss.intParam(common[2])))
+		fmt.Sprintf(presence, b.intParam(common[0]), b.intParam(common[1]), b.intParam(common[2])))
 }
 
 // presenceCutoffs returns three times. Under the policy p, a machine is present if its last check-in is between the first two,
 // or not before the third.
-func (ss *selectionSQLBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
+func (b *selectionSQLBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
 	// first returns the earliest check-in time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {
 		return from + int64(sort.Search(int(to-from), func(n int) bool {
-			presence, _ := p.Presence(time.UnixMicro(from+int64(n)), ss.Now, ss.epoch)
+			presence, _ := p.Presence(time.UnixMicro(from+int64(n)), b.Now, b.epoch)
 			return presence == wire.Present
 		}))
 	}
 	// If the clock was set back, check-in times can lie far in the future. Compute a separate cutoff for those times.
-	future := max(0, ss.Now.Add(p.AbsenceTimeout()).UnixMicro())
+	future := max(0, b.Now.Add(p.AbsenceTimeout()).UnixMicro())
 	return [3]int64{first(0, future), future, first(future+1, 1<<60)}
 }
 
 // fromWhereSQL returns the FROM and WHERE clauses. The server drops the join if the query uses no column from the "seen"
 // table.
-func (ss *selectionSQLBuilder) fromWhereSQL() string {
+func (b *selectionSQLBuilder) fromWhereSQL() string {
 	where := []string{"deleted_at = 0"}
-	for _, c := range [][2]string{{"name = %s", ss.Name}, {"owner = %s", ss.Owner}, {"version = %s", ss.AgentVersion}, {"%s = ANY(blockers)", ss.Blocker}} {
+	for _, c := range [][2]string{{"name = %s", b.Name}, {"owner = %s", b.Owner}, {"version = %s", b.AgentVersion}, {"%s = ANY(blockers)", b.Blocker}} {
 		if c[1] != "" {
-			where = append(where, fmt.Sprintf(c[0], ss.textParam(c[1])))
+			where = append(where, fmt.Sprintf(c[0], b.textParam(c[1])))
 		}
 	}
 
-	if ss.NamePrefix != "" {
-		where = append(where, ss.hasPrefixSQL("name", ss.NamePrefix))
+	if b.NamePrefix != "" {
+		where = append(where, b.hasPrefixSQL("name", b.NamePrefix))
 	}
-	if ss.NameOrIDPrefix != "" {
-		where = append(where, "("+ss.hasPrefixSQL("name", ss.NameOrIDPrefix)+" OR "+ss.hasPrefixSQL("id", ss.NameOrIDPrefix)+")")
+	if b.NameOrIDPrefix != "" {
+		where = append(where, "("+b.hasPrefixSQL("name", b.NameOrIDPrefix)+" OR "+b.hasPrefixSQL("id", b.NameOrIDPrefix)+")")
 	}
 
 	labels := map[bool][][]byte{}
-	for _, l := range ss.Labels {
+	for _, l := range b.Labels {
 		labels[l.Negated] = append(labels[l.Negated], []byte(l.Key+"="+l.Value))
 	}
 
 	if must := labels[false]; must != nil {
-		where = append(where, "labels @> "+ss.addParam(must, "bytea[]"))
+		where = append(where, "labels @> "+b.addParam(must, "bytea[]"))
 	}
 	if not := labels[true]; not != nil {
-		where = append(where, "NOT (labels && "+ss.addParam(not, "bytea[]")+")")
+		where = append(where, "NOT (labels && "+b.addParam(not, "bytea[]")+")")
 	}
 
 	all, states := int(machine.TraitsLimit)*len(presences), []int{}
 	for n := range all {
-		if ss.MatchesState(decodeMachineState(n)) {
+		if b.MatchesState(decodeMachineState(n)) {
 			states = append(states, n)
 		}
 	}
 
 	if len(states) < all {
-		where = append(where, ss.encodedStateSQL()+" = ANY("+ss.addParam(states, "bigint[]")+")")
+		where = append(where, b.encodedStateSQL()+" = ANY("+b.addParam(states, "bigint[]")+")")
 	}
 
 	return " FROM machine LEFT JOIN seen USING (id) WHERE " + strings.Join(where, " AND ")

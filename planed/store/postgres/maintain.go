@@ -191,7 +191,8 @@ func (t *tx) verifyDerivedData(say func(string, ...any)) error {
 			return nil
 		}
 
-		if queued += n; r.Deleted == nil {
+		queued += n
+		if r.Deleted == nil {
 			machines++
 		} else {
 			tombstones++
@@ -214,7 +215,8 @@ func (t *tx) verifyDerivedData(say func(string, ...any)) error {
 	if p := t.planeRow; p.machineCount != machines || p.tombstoneCount != tombstones {
 		say("the recorded totals are %d machines and %d tombstones, but the actual totals are %d and %d", p.machineCount, p.tombstoneCount, machines, tombstones)
 	}
-	if t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{kvstore.OpenOrders}, args{&n}, nil); n != queued {
+	t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{kvstore.OpenOrders}, args{&n}, nil)
+	if n != queued {
 		say("the per-machine counts add up to %d unfinished orders, but the queues have %d", queued, n)
 	}
 

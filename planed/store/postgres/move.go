@@ -236,7 +236,8 @@ func (t *tx) loadItem(item kvstore.DumpItem, add func(insertTable, args)) error 
 		if err != nil {
 			return err
 		}
-		if t.planeRow.machineCount++; r.Deleted != nil {
+		t.planeRow.machineCount++
+		if r.Deleted != nil {
 			t.CountMachineDeletion()
 		}
 		add(machineTable, machineInsertArgs(r))
