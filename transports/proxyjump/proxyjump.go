@@ -69,7 +69,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	r := &route{transportHost: th, transport: t, target: target}
 	conn, at, err := r.dial(ctx)
 	if err != nil {
-		if hung := new(sshlogin.HungUp); errors.As(err, &hung) || errors.Is(err, io.EOF) {
+		if _, hungUp := errors.AsType[*sshlogin.HungUp](err); hungUp || errors.Is(err, io.EOF) {
 			// If the connection to an earlier hop was lost, that is the real cause, so report the earlier hop instead.
 			if hop, why, lost := r.firstLostHop(); lost {
 				at, err = hop, errors.New(why)
@@ -152,9 +152,9 @@ func (r *route) dialAndLogIn(ctx context.Context, i int, l *jumpHostLink, algori
 	}, func(err error) bool {
 		// Try again only if the server hung up and the connection did not come from a ProxyCommand. A
 		// ProxyCommand cannot be retried, because its exit is reported to the host process as a lost hop.
-		hung := new(sshlogin.HungUp)
+		_, hungUp := errors.AsType[*sshlogin.HungUp](err)
 		usesProxyCommand := i == 0 && r.target.Proxy.Command != ""
-		return errors.As(err, &hung) && !usesProxyCommand
+		return hungUp && !usesProxyCommand
 	}, func(err error) {
 		r.transportHost.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", userAtHostPort(hop), err))
 	})
