@@ -304,10 +304,10 @@ const maxUnansweredPerRenewal = 16
 // time until the next check-in.
 func (l *Loop) handleMTLSFailure(a checkInAuth, err error, now time.Time) time.Duration {
 	r := l.MutualTLS
-	no, isRefusal := errors.AsType[*plane.Refusal](err)
+	refusal, isRefusal := errors.AsType[*plane.Refusal](err)
 	switch {
-	case isRefusal && (no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind):
-		if no.Code == wire.CodeUnauthorized && l.recordUnauthorized() {
+	case isRefusal && (refusal.Code == wire.CodeUnauthorized || refusal.Code == wire.CodeBehind):
+		if refusal.Code == wire.CodeUnauthorized && l.recordUnauthorized() {
 			return l.handleCheckInFailure(a.bearer, err, now)
 		}
 		l.firstRevokedAnswerAt = time.Time{}

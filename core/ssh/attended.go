@@ -43,8 +43,8 @@ func (q *sshAgentQueue) noteSignature(key ssh.PublicKey, began time.Time) {
 // login counts too.
 func mayHaveNeededUser(chain *sshconfig.Chain, queues *SSHAgentQueues, began time.Time) bool {
 	name := chain.TransportName()
-	runsNoOtherProgram := name == sshconfig.TransportDirect || name == sshconfig.TransportProxyJump
-	if queues == nil || !runsNoOtherProgram {
+	isDirectOrProxyJump := name == sshconfig.TransportDirect || name == sshconfig.TransportProxyJump
+	if queues == nil || !isDirectOrProxyJump {
 		return true
 	}
 	return slices.ContainsFunc(chain.Hops(), func(hop *sshconfig.Config) bool {

@@ -103,9 +103,9 @@ func enrollCodeError(err error) error {
 	if blocked, ok := errors.AsType[*store.TooManyGuessesError](err); ok {
 		return &rateLimitError{blocked.Wait, err.Error()}
 	}
-	if living, ok := errors.AsType[*store.AlreadyAdmittedError](err); ok {
+	if admitted, ok := errors.AsType[*store.AlreadyAdmittedError](err); ok {
 		return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
-			Hint: "if the machine lost that credential, run fleet delete " + living.Machine + " and approve the same code again"}}
+			Hint: "if the machine lost that credential, run fleet delete " + admitted.Machine + " and approve the same code again"}}
 	}
 
 	return err

@@ -118,9 +118,9 @@ func openAndLockPartial(dir *os.File, name string) (*os.File, int64) {
 
 // isPrivateFile reports whether st is a regular file that has no other name, and that only this account can access.
 func isPrivateFile(st *unix.Stat_t) bool {
-	isSoleName := fileTypeOf(st) == unix.S_IFREG && st.Nlink == 1
+	isRegular := fileTypeOf(st) == unix.S_IFREG
 	isOwnerOnly := int(st.Uid) == os.Geteuid() && permOf(st) == 0o600
-	return isSoleName && isOwnerOnly
+	return isRegular && st.Nlink == 1 && isOwnerOnly
 }
 
 // lockPartial returns filelock.ErrHeld if another copy holds the lock, or has renamed or removed the file since it was opened.

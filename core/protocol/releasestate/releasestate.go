@@ -38,7 +38,8 @@ func (r Release) MachineStatus(has wire.MachineRelease, orders []wire.OrderRecor
 	target := *cmp.Or(r.LastGood, &r.Latest)
 	forTarget, forLatest := OrderForVersion(orders, target), OrderForVersion(orders, r.Latest)
 	m := MachineStatus{State: Behind}
-	if awaitsTrial := r.LatestOnTrial && has.Number < r.Latest.Number; awaitsTrial {
+	awaitsTrial := r.LatestOnTrial && has.Number < r.Latest.Number
+	if awaitsTrial {
 		m.NeedsNewTrialOrder = HasOrderExpired(forLatest) || WasCancelledAsOutdated(forLatest)
 	}
 

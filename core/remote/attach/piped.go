@@ -22,8 +22,8 @@ func (in *pipedInput) Read(p []byte) (int, error) {
 	n, err := in.r.Read(p)
 
 	// Other errors come from the mux's client, which reports them itself.
-	if ofFile, ok := errors.AsType[*fs.PathError](err); ok && !stdio.IsEndOfInput(err) {
-		in.readErr.Store(ofFile)
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok && !stdio.IsEndOfInput(err) {
+		in.readErr.Store(pathErr)
 	}
 
 	return n, err

@@ -191,8 +191,8 @@ func askTTYOrSocket(q Question) (Answer, error) {
 func killAsker(pid int) {
 	group, err := syscall.Getpgid(pid)
 	isParent := pid > 1 && pid == os.Getppid()
-	isInOwnGroup := err == nil && group == syscall.Getpgrp()
-	if isParent && isInOwnGroup {
+	sharesProcessGroup := err == nil && group == syscall.Getpgrp()
+	if isParent && sharesProcessGroup {
 		syscall.Kill(pid, syscall.SIGKILL)
 	}
 }

@@ -61,7 +61,7 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 		switch {
 		case r == utf8.RuneError && n == 1:
 			dst = fmt.Appendf(dst, `\x%02x`, s[i])
-		case !isControlOrInvisible(r), lines && startsWithLayout(s[i:]):
+		case !isControlOrInvisible(r), lines && startsWithTabOrNewline(s[i:]):
 			dst = append(dst, s[i:i+n]...)
 		case r == '\n':
 			dst = append(dst, `\n`...)
@@ -84,8 +84,8 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 	return dst
 }
 
-// startsWithLayout reports whether s, which must not be empty, starts with a tab or a line ending.
-func startsWithLayout(s string) bool {
+// startsWithTabOrNewline reports whether s, which must not be empty, starts with a tab or a line ending.
+func startsWithTabOrNewline(s string) bool {
 	return s[0] == '\n' || s[0] == '\t' || strings.HasPrefix(s, "\r\n")
 }
 
