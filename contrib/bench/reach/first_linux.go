@@ -34,11 +34,11 @@ func firstCommand(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	toJump, err := b.openReverseTunnel(ctx, box)
+	stopJumpHost, err := b.openReverseTunnel(ctx, box)
 	if err != nil {
 		return err
 	}
-	defer toJump.Close()
+	defer stopJumpHost()
 
 	b.pace = nil
 	if err := b.plane(ctx); err != nil {

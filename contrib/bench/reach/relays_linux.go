@@ -15,7 +15,6 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
@@ -27,11 +26,11 @@ func relays(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	toJump, err := b.openReverseTunnel(ctx, box)
+	stopJumpHost, err := b.openReverseTunnel(ctx, box)
 	if err != nil {
 		return err
 	}
-	defer toJump.Close()
+	defer stopJumpHost()
 
 	at, file := b.lab.PlaneAddr(), b.dir+"/config"
 	b.pace = nil
@@ -61,48 +60,6 @@ func relays(ctx context.Context, b *bench) (err error) {
 
 	return b.openPlaces(ctx, depotd.Process.Pid, pin)
 }
-
-// openReverseTunnel connects box to a new jump host, and writes the ssh configuration in which "peer" leads through that tunnel.
-func (b *bench) openReverseTunnel(ctx context.Context, box *lab.Host) (_ *wan.Proxy, err error) {
-	jump, err := b.lab.Host(ctx, lab.HostSpec{Name: "jump", Accounts: []lab.Account{{Name: "dana"}}})
-	if err != nil {
-		return nil, err
-	}
-
-	at := b.lab.PlaneAddr()
-	if _, err := b.config(fmt.Sprintf(peerConfig, box.Addr(), at, b.dir), box.KnownHosts()); err != nil {
-		return nil, err
-	}
-	if err := box.Put("dana", b.lab.KeyPath(), "key", 0o600); err != nil {
-		return nil, err
-	}
-
-	toJump, err := wan.Listen(ctx, at+":2222", jump.Addr()+":22", wan.Profile{}) // the machine reaches only this address
-	if err != nil {
-		return nil, err
-	}
-	if out, err := box.Exec(ctx, "dana", "sh", "-c",
-		"cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >log 2>&1 || { cat log; exit 1; }"); err != nil {
-		toJump.Close()
-		return nil, fmt.Errorf("ssh -R: %w: %s", err, out)
-	}
-	return toJump, nil
-}
-
-const peerConfig = `Host box
-  HostName %s
-Host jump
-  HostName %s
-  Port 2222
-Host peer
-  HostName 127.0.0.1
-  Port 2200
-  ProxyJump jump
-  ControlPath %s/cm
-Host *
-  User dana
-  StrictHostKeyChecking accept-new
-`
 
 const relaySetUp = `fleet install box -F %[1]s --name box --trust known_hosts
 fleet wait box --for ready
