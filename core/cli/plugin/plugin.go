@@ -70,8 +70,17 @@ func (opts *scopeOptions) open(ctx context.Context, b installenv.Build, c *facto
 		return nil, nil, err
 	}
 
-	fetchTeam(ctx, c)
+	c.Factory.FetchTeamForJob(ctx)
+	if opts.forTeam || knowsOfPins(c) { // otherwise the change is local, and must not wait for the depot
+		c.Factory.FetchTeamOnce()
+	}
 	return e.PluginCatalog, e, nil
+}
+
+// knowsOfPins reports whether this workstation's copy of the team's directory pins any plugin.
+func knowsOfPins(c *factory.Call) bool {
+	p := c.Factory.PlaneIfAny()
+	return p != nil && len(p.Team().PluginPins()) > 0
 }
 
 func systemCatalog(b installenv.Build, c *factory.Call) (*plugin.Catalog, error) {

@@ -32,7 +32,10 @@ full access. Without one, or without a depot, pass the vendor's files to fleet p
 }
 
 func (opts *syncOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	fetchTeam(ctx, c)
+	// The plugin commands skip the usual setup, because most of them need no team.
+	c.Factory.FetchTeamForJob(ctx)
+	c.Factory.FetchTeamOnce()
+
 	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
@@ -68,10 +71,4 @@ func (opts *syncOptions) fetchMissing(ctx context.Context, e *installenv.Env, p 
 		e.Call.Notef("this workstation has the team's plugins")
 	}
 	return nil, nil
-}
-
-// fetchTeam gets colleagues' pins. The plugin commands skip the usual setup, because most of them need no team.
-func fetchTeam(ctx context.Context, c *factory.Call) {
-	c.Factory.FetchTeamForJob(ctx)
-	c.Factory.FetchTeamOnce()
 }
