@@ -32,8 +32,8 @@ import (
 // Period is the time that a report is about. It includes Since, but not Until.
 type Period struct{ Since, Until time.Time }
 
-// Summarize returns a row for each machine that was not deleted or replaced before the period. The history must have the
-// devices' events from the start of the period until the present, sorted by time, and their coverage.
+// Summarize returns a row for each machine, unless it was deleted or replaced before the period, or joined after it. The history
+// must have the devices' events from the start of the period until the present, sorted by time, and their coverage.
 func Summarize(devices []lookup.Device, history wire.Events, period Period) wire.Availabilities {
 	eventsByMachine := map[string][]wire.Event{}
 	for _, e := range history.Events {
@@ -57,6 +57,9 @@ func Summarize(devices []lookup.Device, history wire.Events, period Period) wire
 		if at, isKnown := row[len(row)-1].replacedAt(); isKnown && at < whole.from {
 			continue // its successor is not selected
 		}
+		if joinedAfter(row, whole.until) {
+			continue
+		}
 		report.Machines = append(report.Machines, summarizeRow(row, planeDown, whole))
 	}
 
@@ -71,6 +74,12 @@ type device struct {
 	lookup.Device
 	coverage wire.EventCoverage
 	events   []wire.Event
+}
+
+// joinedAfter reports whether the first of the devices to join did so after a second. It is false if none has joined.
+func joinedAfter(devices []device, second int64) bool {
+	joinedInTime := func(d device) bool { return d.hasJoined() && d.coverage.JoinedAt.Unix() <= second }
+	return slices.ContainsFunc(devices, device.hasJoined) && !slices.ContainsFunc(devices, joinedInTime)
 }
 
 func summarizeRow(devices []device, planeDown []span, period span) wire.Availability {

@@ -1,6 +1,7 @@
 package availability
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -194,6 +195,13 @@ func TestSummaryAgreesWithStepByStepModel(t *testing.T) {
 			if at := latest.ReplacedAt(); !at.IsZero() && at.Before(timeOf(since)) {
 				if len(rows) != 0 {
 					t.Fatalf("got %+v, want no row for a device that was replaced earlier", rows)
+				}
+				continue
+			}
+			first := slices.MinFunc(model, func(a, b modelDevice) int { return cmp.Compare(a.joined, b.joined) })
+			if first.joined != never && first.joined > until {
+				if len(rows) != 0 {
+					t.Fatalf("got %+v, want no row for a machine that joined later", rows)
 				}
 				continue
 			}
