@@ -103,6 +103,9 @@ func (all schemas) addFields(s *openapi3.Schema, t reflect.Type) {
 			s.Required = append(s.Required, name)
 		}
 		if values := knownvalues.Of(t.Name() + "." + name); values != nil {
+			if field.Value.Items != nil {
+				field = field.Value.Items
+			}
 			field.Value.Extensions = map[string]any{knownvalues.Keyword: values}
 		}
 	}

@@ -41,6 +41,7 @@ var byField = sync.OnceValue(func() map[string][]string {
 		"AuditEntry.action":          auditActions(),
 		"OrderRecord.state":          orderStates,
 		"OrderRecord.code":           slices.DeleteFunc(wireConstants(`Order\w+`), isNoCode),
+		"OrderRecord.waits_for":      waitReasons(),
 		"OrderRecord.awaits":         wireConstants(`Awaits\w+`),
 		"Batch.state":                wireConstants(`Batch\w+`),
 		"MaterialRotation.state":     {wire.RotationIdle, wire.RotationRunning, wire.RotationDone, wire.RotationAborted, wire.RotationDrilled},
@@ -56,6 +57,17 @@ var byField = sync.OnceValue(func() map[string][]string {
 // wireConstants returns the values of the lower-case string constants in package wire whose names match a pattern.
 func wireConstants(names string) []string {
 	return matchesIn("core/protocol/wire/*.go", `(?m)^(?:\t|const )(?:`+names+`) += "([a-z_]+)"`)
+}
+
+// waitReasons returns the reasons that the plane or a machine can give for an order that has not started.
+func waitReasons() []string {
+	reasons := slices.Concat(wireConstants(`OrderWaits\w+`), documentedBlockers(), []string{
+		wire.Absent, wire.Never, wire.LifecycleStopped, wire.CodeBusy, wire.CodeWorkspaceBusy, wire.CodeOrderAlone,
+		wire.OrderNotBefore, wire.OrderOutsideWindow, wire.OrderWindowMissed, wire.OrderOutdated,
+		wire.OrderJournalFull, wire.OrderSignersUnreadable, wire.OrderShuttingDown, wire.OrderNotProbed,
+	})
+	slices.Sort(reasons)
+	return slices.Compact(reasons)
 }
 
 // documentedBlockers returns the codes in the reference's table of blockers.
@@ -76,7 +88,7 @@ func documentedProblems() (kinds []string) {
 
 // auditActions returns the actions that the plane writes to its audit log.
 func auditActions() []string {
-	const action = `"((?:machine|credential|order|batch|person|token|enroll|image|backup|plane)\.[a-z_]+)"`
+	const action = `"((?:machine|credential|order|meeting|batch|person|token|enroll|image|backup|plane)\.[a-z_]+)"`
 	actions := []string{wire.ActionAuditPrune, "plane.restore"}
 	for _, dir := range []string{"machine", "order", "store/kvstore"} {
 		actions = append(actions, matchesIn("planed/"+dir+"/*.go", action)...)
