@@ -5,8 +5,11 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"fleet.example/fleet/core/client/dialer"
 )
@@ -36,4 +39,29 @@ func TestOnlyRequiredRequestWithoutConnectionIsReported(t *testing.T) { // R64
 			t.Errorf("%s: reported = %v after %v, want %v", c.name, got, err, c.want)
 		}
 	}
+}
+
+func TestQueuedConnectionIsReportedWhileRequestWaits(t *testing.T) { // R64
+	synctest.Test(t, func(t *testing.T) {
+		ctx, giveUp := context.WithCancel(t.Context())
+		defer giveUp()
+		queueing := dialer.With(ctx, func(context.Context, string, string) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+
+		var reports atomic.Int32
+		client := NewClient("https://127.0.0.1:1", "", Route{OnNoConnection: func() { reports.Add(1) }})
+		defer client.Close()
+		go client.do(queueing, request{method: http.MethodGet, path: PathUsage})
+
+		synctest.Sleep(handshakeHeadStart + time.Second)
+		if got := reports.Load(); got != 0 {
+			t.Errorf("got %d reports while the other port may still connect, want none", got)
+		}
+		synctest.Sleep(2 * time.Second)
+		if got := reports.Load(); got != 1 {
+			t.Errorf("got %d reports, want one", got)
+		}
+	})
 }
