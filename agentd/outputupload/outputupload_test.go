@@ -36,6 +36,7 @@ type machine struct {
 	complete bool
 	sent     map[string]bool // the different bytes that Put has got
 	dials    []bool          // whether each one was for a stuck upload
+	closes   int
 }
 
 func must(t *testing.T, err error) {
@@ -98,7 +99,17 @@ func (m *machine) dial(_ *wire.DepotGrant, stuck bool) Storage {
 	return m
 }
 
-func (m *machine) Close() {}
+func (m *machine) Close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.closes++
+}
+
+func (m *machine) isConnected() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.dials) > m.closes
+}
 
 func (m *machine) ReplaceOutput(context.Context, depot.Slot, []byte) error {
 	m.t.Error("only the built-in depot replaces output")
@@ -188,6 +199,30 @@ func TestOutputIsUploadedWhileOrderRuns(t *testing.T) {
 		if len(m.parts) != 2 {
 			t.Errorf("a quiet order has cost %d objects", len(m.parts))
 		}
+	})
+}
+
+func TestIdleUploadLeavesItsConnectionToDownload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 0)
+		must(t, os.MkdirAll(filepath.Join(m.dir, shim.PhasesDir), 0o700))
+		record := func(name string) { must(t, shim.WriteDownloadStatus(m.dir, name, wire.OrderDownload{SizeBytes: 1})) }
+
+		for _, step := range []struct {
+			name            string
+			change          func()
+			wantsConnection bool
+		}{
+			{"without files", func() {}, true},
+			{"during the download", func() { record(shim.ProgressFile) }, false},
+			{"after the download", func() { record(shim.DownloadedFile); m.print("one") }, true},
+		} {
+			m.after(3*minPollInterval, step.change)
+			if got := m.isConnected(); got != step.wantsConnection {
+				t.Errorf("%s: connected = %t, want %t", step.name, got, step.wantsConnection)
+			}
+		}
+		m.want("one", true)
 	})
 }
 

@@ -36,3 +36,8 @@ func ReadDownloadStatus(dir, name string) wire.OrderDownload {
 	}
 	return d
 }
+
+// IsDownloading reports whether the session's order has been downloading its files for some seconds, and has not finished.
+func IsDownloading(dir string) bool {
+	return HasMarker(dir, ProgressFile) && !HasMarker(dir, DownloadedFile)
+}
