@@ -84,10 +84,19 @@ func (c *Conn) NotifyOnNextData() <-chan struct{} {
 	return a.dataArrived
 }
 
-// Ping sends a keepalive now, using the usual keepalive timeout (see PingOrClose).
+// Ping makes sure that another keepalive is sent, using the usual keepalive timeout (see PingOrClose). It can return before that.
+//
+// x/crypto/ssh sends a request only after the previous answer, so all calls during one keepalive share the next. On a full link,
+// separate ones would pile up until one of them exceeded maxKeepaliveQueueTime.
 func (c *Conn) Ping() {
+	if c.unservedPings.Add(1) > 1 {
+		return // an earlier call is still in the loop below
+	}
+
 	_, timeout := keepaliveSettings(c.Config)
-	c.PingOrClose(timeout)
+	for calls := int32(1); calls > 0; calls = c.unservedPings.Add(-calls) {
+		c.PingOrClose(timeout)
+	}
 }
 
 // sendKeepalive returns when the server has answered, or the connection has ended.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
 // deafServer answers no request until its connection is closed.
@@ -53,4 +55,47 @@ func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
 			}
 		})
 	}
+}
+
+// distantServer answers each request after a delay. Like x/crypto/ssh, it sends a request only after the previous answer.
+type distantServer struct {
+	ssh.Conn
+	delay time.Duration
+	turn  chan struct{}
+}
+
+func (d distantServer) SendRequest(string, bool, []byte) (bool, []byte, error) {
+	d.turn <- struct{}{}
+	time.Sleep(d.delay)
+	<-d.turn
+	return false, nil, nil
+}
+
+func (distantServer) ServerVersion() []byte { return []byte("SSH-2.0-distant") }
+
+func (distantServer) Close() error { return nil }
+
+func TestFrequentPingsKeepBusyConnectionOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		server := distantServer{delay: 10 * time.Second, turn: make(chan struct{}, 1)}
+		c := &Conn{Config: &sshconfig.Config{}, activity: &activityConn{Conn: near}, client: &ssh.Client{Conn: server}}
+		c.notef = func(string, ...any) {}
+		var wg sync.WaitGroup
+		wg.Go(func() { io.Copy(io.Discard, c.activity) })
+
+		began := time.Now()
+		for time.Since(began) < 2*maxKeepaliveQueueTime {
+			far.Write([]byte{0})
+			wg.Go(c.Ping)
+			time.Sleep(time.Second)
+		}
+		hasTimedOut := !c.KeepaliveTimedOutAt().IsZero()
+		far.Close()
+		wg.Wait()
+
+		if hasTimedOut {
+			t.Errorf("a keepalive timed out, although the server answered each within %v", server.delay)
+		}
+	})
 }
