@@ -90,11 +90,17 @@ func placeBelow(sources []Source, p pattern) pattern {
 		}
 	}
 
-	if len(sources) == 1 {
+	if len(sources) == 1 && !sources[0].mayHaveLinkedName(p) {
 		return sources[0].anchor(p)
 	}
 	p.isAnchored = false
 	return p
+}
+
+// mayHaveLinkedName reports whether a pattern may begin with the name to which a symbolic link leads the source. Without its
+// anchor, the pattern then covers both readings.
+func (s Source) mayHaveLinkedName(p pattern) bool {
+	return s.likelyName != "" && p.isAnchored && len(p.elements) > 1
 }
 
 // cutPath returns what follows the source's path in a pattern, unless the pattern is right to begin with it.

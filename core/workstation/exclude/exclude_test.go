@@ -53,7 +53,8 @@ func TestCheck(t *testing.T) {
 		{"~/.ssh", home, ".ssh", "ann/.ssh"},
 		{"/app/.env", workDir, "", "app/.env"},
 		{"/.env", workDir, "/*/.env", "app/.env"},
-		{"/config/.env", workDir, "/*/config/.env", "app/config/.env"},
+		{"/config/.env", workDir, "config/.env", "app/config/.env"},
+		{"/v2/cache", workDir, "v2/cache", "v2/cache"}, // /srv/app is a link to v2
 		{"/app/.env", []Source{Fetched(".", "/app")}, "", "app/.env"},
 		{"app/.env", []Source{Fetched(".", "/app")}, "", "app/.env"},
 		{"/srv/app/keys", workDir, "/*/keys", "app/keys"},
