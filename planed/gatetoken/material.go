@@ -166,7 +166,8 @@ func (setting SharedSetting) warnFilesReverted(s rotation.State, found FileToken
 		if found.primary != nil && found.primary.version == s.CurrentVersion && isRetired(s, found.primary) {
 			message = "the gate token file has a new value under the current version; keeping the current token until the version is raised"
 		}
-		setting.Log.Warn(message, "file", setting.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
+		setting.Log.Warn(message, "file", setting.primaryPath, "found", found.primary.version,
+			"current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
 	}
 	setting.lastRevert.Store(&fileRevert{at: time.Now(), highestVersion: s.HighestVersion})
 }

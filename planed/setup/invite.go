@@ -102,7 +102,8 @@ func (inst *installer) issueInvitationIfNeeded(ctx context.Context) (bool, error
 		return false, err
 	}
 
-	inst.ReportStep("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, inst.InviteFile, cmp.Or(inst.OwnerToInvite, inst.plane.FirstOwner),
+	inst.ReportStep("invitation", "%s %s for the owner %s; it is valid for one key, until %s",
+		verb, inst.InviteFile, cmp.Or(inst.OwnerToInvite, inst.plane.FirstOwner),
 		atDepot.ExpiresAt.Local().Format(time.DateTime))
 	if verb == "wrote" && inst.oldLayout.planeURL != "" {
 		inst.ReportStep("invitation", "the owner's previous invitation is no longer valid")

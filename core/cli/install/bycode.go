@@ -96,7 +96,8 @@ func (admitter *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitReq
 // login session. The installer checks that the agent reports the same machine.
 func (admitter *approvalCodeAdmitter) Machine(_ context.Context, id string) (wire.Machine, error) {
 	if id != admitter.approvalAnswer.MachineID || id == "" {
-		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(admitter.client.URL()))
+		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").
+			WithHint("fleet login %s", command.Quote(admitter.client.URL()))
 	}
 	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: admitter.approvalAnswer.MachineName, Owner: admitter.approvalAnswer.Owner,
 		Labels: map[string]string{}, Presence: wire.Present}, nil
@@ -104,5 +105,6 @@ func (admitter *approvalCodeAdmitter) Machine(_ context.Context, id string) (wir
 
 // Delete always fails, because deleting a machine needs a login session.
 func (admitter *approvalCodeAdmitter) Delete(context.Context, string) (wire.DeleteAnswer, error) {
-	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(admitter.client.URL()))
+	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").
+		WithHint("fleet login %s", command.Quote(admitter.client.URL()))
 }

@@ -201,7 +201,8 @@ func (repair *planeRepair) repairLogin(ctx context.Context, member teamdir.Perso
 		return err
 	}
 
-	repair.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.CountWithNoun(len(grant.Request.Keys), "key", "keys"))
+	repair.Notef("%s logs in as %s, with %s from the member list",
+		member.Name, grant.Request.Role, phrase.CountWithNoun(len(grant.Request.Keys), "key", "keys"))
 	return repair.registerAddedKeys(ctx, member, grant.PlaneUser)
 }
 
