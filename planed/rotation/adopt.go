@@ -87,7 +87,7 @@ func (s *State) AdoptLocalValues(primary VersionDigest, secondary *VersionDigest
 }
 
 // endRunIfValueMissing ends a running rotation if one of its two values is missing from the plane's host. A value can be missing
-// because somebody removed it, or because the store was restored from a backup that was made before the rotation
+// because a user removed it, or because the store was restored from a backup that was made before the rotation
 // ended. Machines that use the missing value then fetch the remaining one.
 func (s *State) endRunIfValueMissing(only VersionDigest, secondary *VersionDigest, now time.Time) ([]audit.Event, error) {
 	r := s.Run
