@@ -5,12 +5,16 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
 	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/socket"
 )
 
 func TestListShowsNoOutdatedSessions(t *testing.T) {
@@ -53,6 +57,55 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 	}
 
 	expect("after the session was deleted", "")
+}
+
+// A session host reports the exit to its client before it writes the exit record. The client's next command can therefore
+// find no record, and then query a host that finishes without responding.
+func TestSessionIsExitedIfHostFinishesDuringQuery(t *testing.T) { // R34
+	m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: port.SocketDir(t), MachineID: func() string { return "" }}
+	id := wire.NewSessionID()
+	dir, err := m.makeDirIn(m.SessionsDir, record{ID: id})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	lock, err := os.Create(filepath.Join(dir, shim.LockFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	if err := filelock.TryLock(lock); err != nil {
+		t.Fatal(err)
+	}
+
+	listener, err := socket.ListenPrivate(m.socketOf(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var host sync.WaitGroup
+	host.Go(func() {
+		query, err := listener.Accept()
+		if err != nil {
+			t.Errorf("the session host was not queried: %v", err)
+			return
+		}
+		defer query.Close()
+
+		// A real session host finishes in this order.
+		if err := os.WriteFile(filepath.Join(dir, shim.ExitFile), []byte(`{"code":3}`), 0o600); err != nil {
+			t.Error(err)
+		}
+		listener.Close()
+		lock.Close()
+	})
+
+	s, err := m.Get(t.Context(), id)
+	listener.Close()
+	host.Wait()
+	if err != nil || s.State != wire.SessionExited || s.Exit.Code != 3 {
+		t.Errorf("Get: got %+v, %v; want a session that has exited with 3", s, err)
+	}
 }
 
 func TestNameBelongsToOnePerson(t *testing.T) {

@@ -220,32 +220,46 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 		s.RelayPerson = r.Relay.Person
 	}
 
-	if e, err := shim.ReadExit(dir); err == nil {
-		s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.LostBytes
-		s.UptimeS = e.At.Sub(r.StartedAt.Time).Seconds()
+	if applyExitRecord(s, dir) {
 		return s
 	}
 
 	s.UptimeS = time.Since(r.StartedAt.Time).Seconds()
 	starting := m.isStarting(r.ID)
-	switch state := stateOf(dir); {
-	case state == shim.StateAlive:
+	state := stateOf(dir)
+	if state == shim.StateAlive {
 		if info, err := m.queryInfo(ctx, r); err == nil {
 			applyInfo(s, info)
+			return s
 		}
+	}
+
+	if applyExitRecord(s, dir) { // the session host may have finished since the first read
+		return s
+	}
+
+	switch {
+	case state == shim.StateAlive: // the session host did not respond, so the session still counts as running
 	case starting:
 		s.State = wire.SessionStarting
 	case state == shim.StateGone:
-		if e, err := shim.ReadExit(dir); err == nil { // the session ended after the first ReadExit
-			s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.LostBytes
-			break
-		}
 		s.State, s.UptimeS = wire.SessionGone, 0
 	default:
 		s.State = wire.SessionUnclear
 	}
 
 	return s
+}
+
+// applyExitRecord marks s as exited if dir contains an exit record. It reports whether it found one.
+func applyExitRecord(s *wire.Session, dir string) bool {
+	e, err := shim.ReadExit(dir)
+	if err != nil {
+		return false
+	}
+	s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.LostBytes
+	s.UptimeS = e.At.Sub(s.StartedAt.Time).Seconds()
+	return true
 }
 
 // applyInfo adds a session host's answer to a running session. An exited session always has an exit code, so a session
